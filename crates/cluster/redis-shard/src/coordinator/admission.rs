@@ -5,6 +5,9 @@
 //! transactions that share a lock or a connection form a *group*, since they would have to wait for each other anyway. A
 //! batch is as slow as its slowest transaction, so groups share a batch only if they are of the same [`Kind`].
 //!
+//! A `Member` is a transaction, its `origin` its client's connection, and its `needs` what must be locked and fetched for
+//! it. A batch is *open* until its first locks are granted, and then takes the transactions that have come meanwhile.
+//!
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -116,10 +119,12 @@ impl Queue {
         out: &mut Outbox,
     ) -> Vec<(usize, Kind)> {
         let (now_us, members) = (env.times.mono_us, &batch.members);
+        // The exactly-once writes in this batch. Their sessions have no answer until it commits.
         let mut unrecorded = UnrecordedWrites::default();
         for write in members.iter().flat_map(|member| member.transaction.sessions()) {
             unrecorded.add(write);
         }
+        // The connections whose transactions cannot run now, because an earlier one is in another batch or is left waiting.
         let mut blocked =
             BTreeSet::from_iter(others.iter().flat_map(Batch::members).map(|member| member.origin));
         // C17: one batch in the cluster may wait for locks.

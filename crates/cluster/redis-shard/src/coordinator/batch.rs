@@ -1,10 +1,11 @@
 //! The state machine of one *batch* at a coordinator: a set of cross-shard transactions (its *members*) that lock their keys
 //! at the shards, run one after another, and commit together.
 //!
-//! A script's keys are not all known in advance. So the batch alternates between locking keys, which also fetches
-//! their rows, and a *pass*, which executes its transactions on the rows fetched so far. Once no transaction misses a
-//! row, the batch commits in two phases. A transaction that needs many round trips gets batches of its own, each for a
-//! time slice. One that needs too much data is refused.
+//! A script's keys are not all known in advance. So the batch alternates between locking keys, which also fetches their
+//! rows, and a *pass*, which executes its transactions on the rows fetched so far. Once no transaction misses a row, the
+//! batch commits in two phases. A transaction that needs many round trips gets batches of its own, each for a time slice.
+//! One that needs too much data is refused. The shards that a batch locks are its *participants*, and a request to one is
+//! routed by any of its slots.
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
@@ -47,7 +48,8 @@ const MEMORY_PAUSE_US: u64 = 200_000;
 /// The lock timeout doubles for each failed batch of a transaction, at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// The lock timeout grows with the number of keys, or a busy shard would never be in time for a large MSET.
+/// The lock timeout grows by 1 ms for so many keys, up to `KEYS_MS_MAX`, or a busy shard would never be in time for a large
+/// MSET.
 const KEYS_PER_MS: usize = 4;
 const KEYS_MS_MAX: usize = 3_000;
 
@@ -58,7 +60,8 @@ pub(super) struct Batch {
     /// The locks that it has asked for or is about to. No other batch of its coordinator begins with one of them.
     pub(super) locks: LockSet,
     pub(super) refused: Refused,
-    /// Holds the fetched rows and the results so far. Moved into the pass while one runs.
+    /// Holds the fetched rows and the results so far. Its `count()` is the number of completed transactions, and its
+    /// `refusal` an error that the next one gets instead of running. Moved into the pass while one runs.
     pub(super) executor: Box<BatchExecutor>,
     /// The memory of the fetched rows, also while a pass has them.
     pub(super) fetched_bytes: usize,
@@ -67,7 +70,7 @@ pub(super) struct Batch {
     pub(super) created_us: u64,
     /// When it began, or last made progress.
     pub(super) progress_us: u64,
-    /// When the first pass began, by the monotonic clock.
+    /// When the first pass began, by the monotonic clock. `None` until then.
     began_us: Option<u64>,
     /// When the outstanding `LockSlots` requests were sent. No others are sent until all are answered.
     pub(super) asked_us: u64,
@@ -78,9 +81,11 @@ pub(super) struct Batch {
     fetches: u32,
     /// Whether the batch will still admit the transactions that arrive while it waits for its first locks.
     is_open: bool,
+    /// Whether SCRIPT KILL has stopped the pass that is running.
     is_killed: bool,
     /// Whether one of its steps has turned out slow.
     pub(super) is_slow: bool,
+    /// The first reason for which the batch must be aborted. The next step returns it.
     failure: Option<End>,
 }
 
@@ -96,7 +101,9 @@ pub(super) struct Refused {
 pub(super) struct Shared<'a> {
     pub(super) queue: &'a mut Queue,
     pub(super) decisions: &'a mut Decisions,
+    /// Predicts which rows the transactions will read.
     pub(super) ahead: &'a mut ReadAhead,
+    /// The waiting times, which follow the measured commit time.
     pub(super) pace: &'a mut Pace,
     pub(super) others: &'a VecDeque<Batch>,
     /// Whether a decision that publishes may be proposed now.
@@ -104,7 +111,9 @@ pub(super) struct Shared<'a> {
 }
 
 pub(super) enum Phase {
+    /// Locks and rows are requested, or the next pass is about to begin.
     Locking,
+    /// A pass runs on a script thread. A *miss* is its read of a row that is not fetched yet.
     Running {
         since_us: u64,
         signals: Signals,
@@ -119,10 +128,13 @@ pub(super) enum Phase {
     Voting(Vec<u16>),
     /// Decide is proposed, so only the log can end the batch.
     Deciding {
+        /// One slot of each written shard, to which Finish is sent.
         written: Vec<u16>,
+        /// Whether the decision carries pub/sub messages.
         publishes: bool,
         since_us: u64,
-        /// The end of the log at the first step after the proposal.
+        /// The end of the log at the first step after the proposal. If that is applied without the decision, Raft has
+        /// refused it.
         log_end: Option<Index>,
     },
 }
@@ -139,7 +151,7 @@ pub(super) enum End {
     Unresponsive(u16),
 }
 
-/// How far a batch has got with one of its deferred copies.
+/// How far a batch has got with copying a large value, which it does page by page after its transactions have run.
 pub(super) struct Copying {
     copy: DeferredCopy,
     /// The elements that are not staged yet.
@@ -249,8 +261,8 @@ impl Batch {
         }
     }
 
-    /// Ends the batch once its Decide is applied and its messages have their receipts (E12), or once the log shows that
-    /// Raft did not accept the entry.
+    /// Ends the batch once its Decide is applied and the subscribers' nodes have acknowledged its messages (E12), or once
+    /// the log shows that Raft did not accept the entry.
     fn follow_decision(
         &mut self,
         env: &Environment<'_>,
@@ -289,7 +301,7 @@ impl Batch {
     /// Whether the batch must wait for a leader's clock to reach its time (T5).
     ///
     /// The votes need not wait: a shard in which a key was found expired is written, and so stays locked until the
-    /// decision. Only a listing hides expired keys of a shard that it releases.
+    /// decision. Only a transaction that lists keys, as with KEYS, skips expired ones without writing their shard.
     fn is_in_commit_wait(&self, now_us: u64) -> bool {
         let have_all_run = || {
             self.admitted.members[self.executor.count()..]
@@ -352,6 +364,7 @@ impl Batch {
             self.fetches += u32::from(self.passes > 0);
             return;
         }
+        // Nothing was asked for. So if the next transaction still lacks something, its shard is unresponsive.
         if let Some(need) = self.admitted.members[ran].needs.first() {
             self.admitted.members[ran].waits_for = Some((env.shard_of)(need.slot()));
             self.cut(ran, queue);
@@ -407,6 +420,8 @@ impl Batch {
         let timeout = self.lock_timeout(env);
         for (shard, mut lock) in self.participants.lock_requests(env, needs) {
             if lock.lock_token.is_some() || !queue.is_unresponsive(env, shard) {
+                // A backup (view 0) or a KEYS needs a snapshot of every shard at one moment. Each takes its own under the
+                // lock.
                 if let Work::Moment { view, .. } = *self.admitted.members[0].transaction.work() {
                     (lock.opens_view, lock.listing) = (view == 0, (view > 0).then_some(view));
                 }

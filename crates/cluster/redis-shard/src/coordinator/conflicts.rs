@@ -4,6 +4,10 @@
 //! served first. If a shard or a script turns out slow, the whole batch is aborted and *regrouped*: its transactions return
 //! to the queue, from which the slow ones get separate batches.
 //!
+//! A *member* is a transaction, its `origin` its client's connection, and its `needs` what must be locked and fetched for
+//! it. The first `executor.count()` members have completed, and stay. `executor.refusal` is an error that the next one is
+//! to get.
+//!
 //! Codes such as C17 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
@@ -78,7 +82,8 @@ impl Batch {
         shared.queue.put_back(left);
     }
 
-    /// When the present step turns out slow, if the batch has transactions that need not wait for it.
+    /// The time from which the present step counts as slow. `None` if regrouping would not help: all transactions depend on
+    /// each other (the batch is not *mixed*), or it was found slow before.
     pub(super) fn slow_from_us(&self, pace: &Pace) -> Option<u64> {
         match self.phase {
             _ if !self.admitted.is_mixed || self.id.lane == 0 || self.is_slow => None,

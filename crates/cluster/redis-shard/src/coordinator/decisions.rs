@@ -20,6 +20,8 @@ use quorate_store::redis_hooks::{Search, Searcher};
 
 use super::io::Outbox;
 
+/// The key of a decision's row. `space` is the key prefix of the coordinator's shard. The lane (the batch's place at its
+/// coordinator) is left out if it is 0, as it is in old logs.
 fn row_of(space: Space, batch: BatchId) -> Vec<u8> {
     let numbers = [batch.coordinator.0, batch.term.0, batch.number];
     let mut row = control_key(space, numbers.map(u64::to_be_bytes).as_flattened());
@@ -27,6 +29,7 @@ fn row_of(space: Space, batch: BatchId) -> Vec<u8> {
     row
 }
 
+/// Applies a Decide, on every replica. A row's value has one slot of each written shard, by which Finish is routed.
 pub(crate) fn apply(txn: &mut Txn<'_>, space: Space, decide: &Decide) {
     if let Some((batch, slots)) = &decide.commits {
         txn.put(
@@ -74,6 +77,7 @@ pub(super) struct Decisions {
     unfinished: BTreeMap<BatchId, Vec<u16>>,
     /// The shards that are to get Finish again at the next tick.
     failed: Vec<(BatchId, u16)>,
+    /// Batches that all shards have finished. The next Decide deletes their rows.
     finished: Vec<BatchId>,
     /// Batches whose rows are proposed for deletion. Raft may have refused the proposal.
     forgetting: BTreeSet<BatchId>,

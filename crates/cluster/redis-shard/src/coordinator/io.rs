@@ -43,10 +43,12 @@ pub(crate) struct Environment<'a> {
     pub(crate) is_first: bool,
     pub(crate) times: Times,
     pub(crate) timeouts: Timeouts,
+    /// The election timeout.
     pub(crate) election_us: u64,
     /// While the node is short of memory, the most that any batch of this worker has fetched. Otherwise 0.
     pub(crate) largest_batch_bytes: u64,
     pub(crate) cluster_version: u16,
+    /// The memory and work that a transaction may use.
     pub(crate) budget: Budget,
     pub(crate) pubsub: &'a PubSub,
     /// Whether the replica has applied its whole log, which ends with an entry of its own, and the pub/sub messages in it
@@ -57,6 +59,7 @@ pub(crate) struct Environment<'a> {
     pub(crate) log_end: Index,
     /// Whether the messages of all applied entries have their receipts.
     pub(crate) has_receipts: bool,
+    /// Whether the replica is transferring its leadership.
     pub(crate) is_handing_over: bool,
     /// The shard of a slot, as far as the store knows.
     pub(crate) shard_of: &'a dyn Fn(u16) -> ShardId,
@@ -76,6 +79,8 @@ pub(crate) struct Output {
     pub(crate) proposals: Vec<(ShardId, Op)>,
     /// Executions of a batch's transactions, to run on a script thread.
     pub(crate) passes: Vec<Pass>,
+    /// For the metrics: batches that were committed and aborted, transactions in the committed ones, and transactions that
+    /// left a batch for a refused lock.
     pub(crate) committed: u64,
     pub(crate) aborted: u64,
     pub(crate) transactions: u64,
@@ -91,10 +96,11 @@ pub(super) enum Purpose {
     LockSlots(BatchId, Option<Vec<u16>>),
     /// Prepare or Release.
     Vote(BatchId),
+    /// The Finish of a committed batch.
     Commit(BatchId),
-    /// A coordinator checks whether an unresponsive shard, the second one, is back.
+    /// A coordinator (the first shard) checks whether an unresponsive shard (the second) is back.
     Probe(ShardId, ShardId),
-    /// The response is ignored.
+    /// The response is ignored, as for the renewal of a lock or an abort.
     Notice,
 }
 
@@ -120,6 +126,7 @@ pub(super) struct Outbox {
     pub(super) output: Output,
     /// The requests in flight, each with the slot by which it was routed.
     pub(super) asked: BTreeMap<RequestId, (u16, Purpose)>,
+    /// How many requests were made. It numbers them.
     sent: u64,
     /// The number of the last batch. It is kept here because a coordinator's state may be reset within a term, and numbers
     /// must not repeat.

@@ -45,6 +45,7 @@ pub(super) struct Coordinator {
     /// When a batch last committed, and when there last was evidence that delayed transactions make progress; see `progress`.
     pub(super) committed_us: u64,
     pub(super) evidence_us: u64,
+    /// The lane of the newest batch; 0 before the first.
     last_lane: u8,
     pub(super) decisions: Decisions,
     ahead: ReadAhead,
@@ -52,12 +53,14 @@ pub(super) struct Coordinator {
     /// The time of the first step.
     elected_us: Option<u64>,
     pub(super) rate: Rate,
-    /// When something other than an arrival may let a waiting transaction run.
+    /// When something other than an arrival may let a waiting transaction run: the end of a pause, or 0 for now. `None` if
+    /// there is no such time.
     retries_at_us: Option<u64>,
     /// Arrivals begin no batch before this time; see [`RESTS_FROM`].
     rests_until_us: u64,
     /// When the next step is needed although no message may come.
     pub(super) alarm_us: Option<u64>,
+    /// Whether a tick has come since the last step.
     has_ticked: bool,
 }
 
@@ -132,7 +135,8 @@ impl Coordinator {
     pub(super) fn decision(&self, batch: BatchId) -> Decision {
         let is_under_way = self.batches.iter().any(|own| own.id == batch);
         if self.decisions.is_kept(batch) {
-            // E12: the batch's keys stay locked while its messages wait for receipts.
+            // E12: the batch's keys stay locked until the subscribers' nodes have acknowledged its pub/sub messages
+            // (*receipts*).
             return if is_under_way {
                 Decision::Pending
             } else {
@@ -318,6 +322,7 @@ impl Coordinator {
             number: out.batches,
         };
         let mut batch = Batch::new(id, admitted, env.times.mono_us);
+        // Scripts that read undeclared keys first run without locks on recent values, to find out what to fetch.
         if let Some(recent) = self.ahead.keys_to_predict(batch.members()) {
             batch.begin_reconnaissance(recent, env, out);
         }
@@ -330,6 +335,7 @@ impl Coordinator {
         lanes.find(|lane| self.batches.iter().all(|batch| batch.id.lane != *lane))
     }
 
+    /// Replies to a committed batch's clients. Otherwise aborts it, and returns its transactions to the queue.
     fn end(&mut self, env: &Environment<'_>, batch: Batch, end: End, out: &mut Outbox) {
         if end == End::Committed {
             self.ahead.learn(batch.members(), &batch.executor);

@@ -25,7 +25,8 @@ const SHARED_BYTES_MAX: usize = 1 << 20;
 /// C17: after so many refused locks, a transaction gets a batch that waits for them.
 const REFUSALS_MAX: u32 = 3;
 
-/// Identifies a client's connection: the store that forwards its transactions, and the stream there.
+/// Identifies a client's connection: the store that forwards its transactions (`None` for a client of this worker), and the
+/// connection's number there.
 pub(super) type Origin = (Option<StoreId>, u64);
 
 /// A transaction's first time slice, its second and all later ones are its whole time divided by these numbers.
@@ -37,6 +38,7 @@ pub(crate) struct Member {
     /// `None` once it is answered.
     waiter: Option<Waiter>,
     pub(super) origin: Origin,
+    /// When it arrived, by the monotonic clock.
     pub(super) since_us: u64,
     pub(super) deadline: Deadline,
     /// When it arrived, or last made progress.
@@ -44,7 +46,7 @@ pub(crate) struct Member {
     /// Who has sent it, and the cost at which it was admitted.
     pub(super) client: Option<Client>,
     pub(super) cost: Cost,
-    /// The size limit of a read's answer.
+    /// The size limit of a read's answer. A longer one is replaced by `Outcome::TooLong`, and its node asks again.
     bytes_max: Option<u32>,
     /// The rows that the batch must still fetch for this transaction.
     pub(super) needs: Vec<Need>,

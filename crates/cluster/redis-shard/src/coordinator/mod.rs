@@ -2,7 +2,7 @@
 //! docs/internals/transactions.md).
 //!
 //! A command, MULTI or script whose keys are in several shards must take effect atomically. Such a transaction goes to a
-//! coordinator: the leader of a dedicated shard, whose Raft log holds only commit decisions. A coordinator runs the
+//! coordinator: the leader of a shard without keys, whose Raft log holds only commit decisions. A coordinator runs the
 //! transactions of a batch serially, so they cannot conflict, and several batches at once if their keys differ. A batch
 //! takes these steps:
 //!
@@ -70,10 +70,12 @@ use crate::two_phase::Decision;
 /// The in-memory state of the coordinators whose shards a worker leads.
 #[derive(Default)]
 pub(crate) struct Coordinators {
+    /// The coordinators, by the id of their own shard.
     led: BTreeMap<ShardId, Coordinator>,
+    /// What they all have produced, until `take_output`.
     out: Outbox,
     is_due: bool,
-    /// When a step is needed although no message may come.
+    /// When a step is needed although no message may come, by the monotonic clock.
     alarm_us: Option<u64>,
 }
 
@@ -217,6 +219,7 @@ impl Coordinators {
         coordinator.map_or(Decision::Pending, |coordinator| coordinator.decision(batch))
     }
 
+    /// Handles SCRIPT KILL. Returns whether a script is killed.
     pub(crate) fn kill_script(&mut self, shard: ShardId, now_us: u64) -> bool {
         (self.led.get_mut(&shard)).is_some_and(|coordinator| coordinator.kill_script(now_us))
     }
@@ -230,6 +233,7 @@ impl Coordinators {
         }
     }
 
+    /// Takes the result of a pass from its script thread.
     pub(crate) fn passed(&mut self, passed: PassResult, now_us: u64) {
         if let Some(coordinator) = self.led.get_mut(&passed.batch.coordinator) {
             coordinator.passed(passed, now_us);

@@ -3,6 +3,9 @@
 //!
 //! A lock token names the shard and the term of its leader, whose memory has the locks. A new token thus means lost locks.
 //!
+//! A request is routed by one of its shard's slots, its *routing slot*. A `Need` is something that a transaction must have
+//! locked and fetched.
+//!
 //! Codes such as E12 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,10 +31,11 @@ pub(super) struct Participants {
     batch: BatchId,
     /// The slot range and lock token of each locked shard, by its first slot.
     held: BTreeMap<u16, (Range<u16>, LockToken)>,
-    /// The first slots of the shards that have answered with a view.
+    /// The first slots of the shards that have answered with a *view*: a snapshot that the shard keeps for a backup.
     viewed: BTreeSet<u16>,
     /// The routing slots of the requests that have not succeeded yet.
     awaited: BTreeSet<u16>,
+    /// When the locks were last renewed.
     renewed_us: u64,
     /// How long the shards keep a lock that is not renewed.
     silence_us: u64,
@@ -61,6 +65,7 @@ impl Participants {
         self.awaited.iter().copied()
     }
 
+    /// The locked shard that has this slot.
     pub(super) fn of(&self, slot: u16) -> Option<&(Range<u16>, LockToken)> {
         let (_, participant) = self.held.range(..=slot).next_back()?;
         participant.0.contains(&slot).then_some(participant)
@@ -157,7 +162,8 @@ impl Participants {
         }
     }
 
-    /// Stores elements in a slot that is locked.
+    /// Stores a page of a large value's elements in a locked slot, ahead of the Prepare (C23). `generation` is the highest
+    /// number that the batch has given to a collection's rows.
     pub(super) fn stage(
         &mut self,
         slot: u16,
@@ -236,6 +242,7 @@ impl Participants {
         written
     }
 
+    /// Tells the locked shards of the abort, and those that may still grant a lock.
     pub(super) fn abort(&self, out: &mut Outbox) {
         let unanswered = self.awaited.iter().filter(|slot| self.of(**slot).is_none());
         self.held

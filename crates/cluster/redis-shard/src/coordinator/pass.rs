@@ -18,14 +18,17 @@ use crate::pubsub::audience::Audience;
 
 pub(crate) struct Pass {
     pub(super) batch: BatchId,
+    /// The fetched rows and the results so far. The batch lends it to the pass, and gets it back in the result.
     pub(super) executor: Box<BatchExecutor>,
     /// The transactions that have not completed yet.
     pub(super) transactions: Vec<Arc<Transaction>>,
     pub(super) wall_ms: u64,
     pub(super) key_events: KeyEvents,
+    /// The cluster's subscribers, from which a PUBLISH gets its reply.
     pub(super) audience: Arc<Audience>,
     pub(crate) cluster_version: u16,
     pub(crate) budget: Budget,
+    /// Shared with the coordinator, which watches the number of misses and can stop the pass.
     pub(crate) signals: Signals,
 }
 

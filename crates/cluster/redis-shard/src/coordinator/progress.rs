@@ -64,6 +64,8 @@ impl Coordinator {
         } else {
             log_us
         };
+        // The connections with a transaction that is delayed or waits for a shard. The queue's progress does not count for
+        // them.
         let mut held_up = BTreeSet::new();
         for batch in &mut self.batches {
             let at_work_us = match batch.phase {
@@ -83,6 +85,7 @@ impl Coordinator {
             }
             working_us = working_us.max(if is_delayed { 0 } else { batch.progress_us });
         }
+        // The connections that wait for an unresponsive shard, and for each waiting connection its shard's last progress.
         let (mut set_aside, mut awaiting) = (BTreeSet::new(), BTreeMap::new());
         for member in &mut self.queue.waiting {
             let is_unanswered =

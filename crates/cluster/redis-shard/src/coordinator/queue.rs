@@ -6,6 +6,9 @@
 //! One that was *preempted*, because it needed many round trips, goes to the end. In each case the later transactions of the
 //! same connection follow it, to keep their order.
 //!
+//! A `Member` is a transaction, and its `origin` its client's connection. A cluster may have several coordinators;
+//! conflicts are settled at the first.
+//!
 //! Codes such as C20 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -68,6 +71,7 @@ impl Queue {
         members.map(|member| Arc::clone(&member.transaction)).collect()
     }
 
+    /// Returns transactions to the head of the queue, in their order. What they must fetch is worked out again.
     pub(super) fn put_back(&mut self, members: Vec<Member>) {
         for mut member in members.into_iter().rev().filter(|member| !member.is_answered()) {
             member.needs = Vec::new();

@@ -16,6 +16,7 @@ use quorate_proto::{LockSlots, RowRange};
 
 use super::member::Member;
 
+/// The limits of what is remembered: slots, ranges in each, the length of a range's two bounds, its rows, and scripts.
 const SLOTS_MAX: usize = 1024;
 const RANGES_PER_SLOT_MAX: usize = 8;
 const BOUNDS_BYTES_MAX: usize = 256;
@@ -32,6 +33,7 @@ const RECORDED_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Default)]
 pub(super) struct ReadAhead {
+    /// By slot, the ranges of collections' elements that recent batches have read.
     ranges: BTreeMap<u16, Vec<RowRange>>,
     /// The digests of the scripts that read more than their declared keys when they last ran.
     scripts: BTreeSet<Bytes>,

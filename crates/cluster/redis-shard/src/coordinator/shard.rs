@@ -70,6 +70,7 @@ impl ShardModel for DecisionLog {
         Ok((outcome, Some(Vec::new())))
     }
 
+    /// Called when applied entries take effect. Passes on what `apply` has noted: decisions, and messages to deliver.
     fn adopt(
         &mut self,
         shard: &ShardState<'_>,
@@ -101,6 +102,7 @@ impl ShardModel for DecisionLog {
         Ok(0)
     }
 
+    /// Starts afresh if entries were skipped, as by a snapshot. Any of them may have published.
     fn forget(&mut self, descriptor: &Descriptor, what: Outdated) {
         if let Outdated::Entries(applied) = what {
             *self = Self::new(descriptor, applied);

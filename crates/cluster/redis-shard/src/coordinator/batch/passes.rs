@@ -2,6 +2,9 @@
 //!
 //! A pass executes the transactions on a script thread, on the rows fetched from the shards so far. Reading any other row is
 //! a *miss*: the coordinator then fetches the row, and begins another pass. SCRIPT KILL is handled here too.
+//!
+//! The batch's *members* are its transactions, of which the first `executor.count()` have completed. A transaction *yields*
+//! if it leaves the batch so that a blocked client (BLPOP and the like) is served first.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -56,6 +59,7 @@ impl Batch {
 
     fn run_pass(&mut self, signals: Signals, env: &Environment<'_>, out: &mut Outbox) {
         let left = &self.admitted.members[self.executor.count()..];
+        // A transaction yields to the clients that blocked before it arrived. `None` once it has yielded for long enough.
         let arrival_us = |member: &Member| {
             let since_us = member.yields_since_us.unwrap_or(env.times.mono_us);
             (env.times.mono_us < yields_until_us(since_us, member.deadline)).then_some(member.since_us)
