@@ -43,6 +43,7 @@ pub enum BlockedStep {
 enum Stage {
     /// Asking which stream id `$` stands for.
     Resolving,
+    /// A `Wait` is at the leader.
     Waiting,
     /// The command itself is in flight.
     Taking,
@@ -54,8 +55,8 @@ enum Stage {
 /// A blocking command.
 #[derive(Clone, Debug)]
 pub struct Blocked {
-    /// Under ONCE, each attempt uses the next position in the session. A retry of the command goes through the same
-    /// positions.
+    /// The command and its session. Under ONCE (the exactly-once wrapper), each attempt uses the next position in the
+    /// session. A retry of the command goes through the same positions.
     wait: Wait,
     slot: u16,
     /// When the command times out, by the driver's monotonic clock.

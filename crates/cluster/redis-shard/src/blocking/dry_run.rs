@@ -4,6 +4,8 @@
 //! The commands of clients with reservations run first, which removes the elements that they will take. The candidates
 //! follow in arrival order. So a push wakes exactly as many clients as it can serve.
 //!
+//! A *wait* is a blocked client's command at the leader. A *line* is the queue of waits for one key.
+//!
 //! Codes such as W1 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
@@ -28,6 +30,7 @@ pub(crate) type WaitId = (u64, u64);
 pub(crate) struct DryRun {
     pub(crate) spaces: Spaces,
     pub(crate) time: EntryTime,
+    /// What is needed to look up whether an exactly-once command has run already.
     pub(crate) sessions: SessionTotals,
 }
 
@@ -46,7 +49,7 @@ pub(crate) struct DryRunResult {
     pub(crate) woken: Vec<(WaitId, bool)>,
     /// The candidates that are postponed until there are fewer reservations.
     pub(crate) left: Candidates,
-    /// The commands that have met a bug, each with its wait unless it already has a reservation.
+    /// The commands whose dry run has panicked or failed, each with its wait unless it already has a reservation.
     pub(crate) failed: Vec<(Option<WaitId>, EngineError)>,
 }
 
@@ -104,6 +107,8 @@ impl DryRun {
             } else {
                 continue;
             };
+            // A key of the wrong type wakes only a new client, which then gets the error. One that was blocked already
+            // waits on.
             if prospect == Prospect::Something || prospect == Prospect::OtherType && is_new {
                 let is_reserved = !has_answer && takes(wait);
                 reservations += usize::from(is_reserved);

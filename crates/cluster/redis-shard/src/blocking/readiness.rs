@@ -4,6 +4,9 @@
 //! A key becomes ready when such a write is proposed, and stops being so when its clients are served. A coordinator of
 //! cross-shard transactions gets a report of the blocked clients on the keys that it locks, so that it can let them go
 //! first.
+//!
+//! A *wait* is a blocked client's command at the leader. Such a client is *served* once a dry run has woken it, and its pop
+//! is in the log or its read is answered. A command's random *seed* identifies it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +20,7 @@ use crate::blocking::ready_keys::{UsedKeys, Write, replaces_databases, visible_k
 use crate::blocking::reservations::lines_named;
 use crate::blocking::waits::Waits;
 
+/// Records a client's arrival time for each key, unless an earlier client is there.
 fn add_keys(since_us: &mut BTreeMap<Bytes, u64>, keys: &[Bytes], arrival_us: u64) {
     for key in keys {
         let first_us = since_us.entry(key.clone()).or_insert(arrival_us);
@@ -52,6 +56,7 @@ impl Waits {
         keys.iter().for_each(|key| self.key_proposed(key, index));
     }
 
+    /// Makes a key ready, if clients wait for it, because the entry at `index` writes it.
     #[inline(never)]
     pub(crate) fn key_proposed(&mut self, key: &[u8], index: Index) {
         let Some((key, _)) = self.awaited.get_key_value(key) else {
@@ -61,12 +66,13 @@ impl Waits {
         self.ready.writes.insert(key.clone(), Write { index, last_wait });
         let mut since_us = std::mem::take(&mut self.ready.since_us);
         self.add_clients_of(key, &mut since_us);
-        // Its only clients may be between two requests.
+        // Its only clients may be between two requests, and so in no queue. The key is ready all the same.
         since_us.entry(key.clone()).or_default();
         self.ready.since_us = since_us;
     }
 
-    /// What a client gets also depends on its other keys, and BLMOVE changes its destination.
+    /// Adds all keys of the first clients that are blocked on `key`. What a client gets also depends on its other keys, and
+    /// BLMOVE changes its destination.
     fn add_clients_of(&self, key: &Bytes, since_us: &mut BTreeMap<Bytes, u64>) {
         for client in self.first_clients(key) {
             add_keys(since_us, &client.wait.run.keys, client.arrival.at_us);

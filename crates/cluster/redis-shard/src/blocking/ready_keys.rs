@@ -4,6 +4,8 @@
 //! the write is applied, a dry run wakes the clients, and their nodes send their commands. `yielding` makes the other
 //! requests wait meanwhile. Keys are compared by name, since MOVE, COPY and SELECT reach into other databases.
 //!
+//! A *wait* is a blocked client's command at the leader. Waits are numbered as they arrive.
+//!
 //! Codes such as W5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
@@ -26,6 +28,7 @@ pub(crate) struct ReadyKeys {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Write {
+    /// The index of its entry. 0 if it became known only when it was applied.
     pub(crate) index: Index,
     /// The number of the last wait that had arrived before it.
     pub(crate) last_wait: u64,
@@ -39,7 +42,7 @@ pub(crate) enum UsedKeys {
 }
 
 impl UsedKeys {
-    /// The keys of rows without their space.
+    /// The keys that these engine rows belong to. The rows come without their shard's prefix.
     pub(crate) fn of_rows<'r>(rows: impl Iterator<Item = &'r Bytes>) -> Self {
         let keys = rows
             .filter_map(|row| awaited::named_by(row))

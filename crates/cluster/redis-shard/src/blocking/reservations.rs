@@ -1,8 +1,10 @@
 //! Reservations keep blocked clients first come, first served between their wake-up and their pop (rules W).
 //!
-//! A woken client has a reservation until its pop is applied. Clients are woken together, and their pops arrive in any
-//! order. So each pop waits for those with earlier reservations on the same keys. Otherwise a command that takes
-//! several elements could take those meant for others.
+//! The leader wakes a client that is blocked in BLPOP or the like by answering its *wait*. The client's node then sends the
+//! command as an ordinary write, the *pop*, which is recognized by the command's random *seed*. A woken client has a
+//! reservation until its pop is applied. Clients are woken together, and their pops arrive in any order. So each pop waits
+//! for those with earlier reservations on the same keys. Otherwise a command that takes several elements could take those
+//! meant for others.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -79,11 +81,16 @@ impl Reservation {
     }
 }
 
+/// How far a reservation's pop has got.
 #[derive(Debug)]
 enum Pop {
+    /// It has not arrived.
     Awaited,
+    /// It is kept here, until no earlier reservation holds it up.
     Waiting(Box<QueuedWrite>),
+    /// It has left for the leader's main queue or lock queue.
     Passed,
+    /// It is in the log.
     Proposed,
 }
 

@@ -37,7 +37,7 @@ const FIRST_CLIENTS: usize = 8;
 /// A client is expected to renew its wait if it has this much time left. The margin is for the difference between clocks.
 const RENEWS_FROM_MS: u64 = 250;
 
-/// The names of the keys that clients wait for, each with the number of waits. Rounds of scripts share it.
+/// The names of the keys that clients wait for, each with the number of waits. The threads that run scripts share it.
 pub(crate) type AwaitedKeys = Arc<BTreeMap<Bytes, usize>>;
 
 /// A WAIT command, which needs `wanted` replicas to have the log up to `index`.
@@ -55,6 +55,7 @@ pub(crate) struct Waits {
     lines: BTreeMap<Line, BTreeSet<WaitId>>,
     /// The waits by their command's random seed, which identifies the command across its waits and its pop.
     by_seed: BTreeSet<(u64, WaitId)>,
+    /// The waits that the next dry run must try.
     pub(crate) candidates: Candidates,
     /// The dry run in a background job, and the candidates that it covers.
     pub(crate) dry_run: Search<DryRunResult>,
@@ -65,9 +66,11 @@ pub(crate) struct Waits {
     pub(crate) expected: BTreeMap<(u64, u64), Reservation>,
     /// The keys of `clients` and `expected`.
     pub(crate) awaited: AwaitedKeys,
+    /// The keys with a write whose blocked clients are not served yet.
     pub(crate) ready: ReadyKeys,
     /// Whether a client was served since `ready` was last updated.
     pub(crate) has_served: bool,
+    /// The WAIT commands. They concern no key, and only share the long poll.
     pub(crate) replica_waits: Vec<ReplicaWait>,
     /// How many waits have arrived. Orders the waits that began in the same millisecond.
     pub(crate) came: u64,

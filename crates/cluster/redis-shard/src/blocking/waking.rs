@@ -19,8 +19,8 @@ use crate::blocking::waits::is_over;
 use crate::sequencer::{Sequencer, next_time};
 
 impl Sequencer {
-    /// Takes a confirmed read for which the model has said `Served::Kept`. It blocks a client, or concerns a blocked
-    /// client, a lock, or the running script.
+    /// Takes a read that is answered from the leader's memory and not from rows (`Served::Kept`), after leadership was
+    /// confirmed. It blocks a client, or concerns a blocked client, a lock, or the running script.
     pub(crate) fn serve(&mut self, shard: &ShardState<'_>, times: Times, read: PendingRead) {
         let answer = match &read.query {
             // The shard was split after the client's node had grouped the keys. The client looks at all of them, and
@@ -157,7 +157,7 @@ impl Sequencer {
         }
         for (wait_id, is_reserved) in result.woken {
             let Some(client) = self.waits.remove(wait_id) else {
-                // The client left while the job ran, so its element is free for another.
+                // The client left while the job ran, so its element is free for another. All keys are tried again.
                 self.waits.note(&[], true);
                 continue;
             };
@@ -172,6 +172,7 @@ impl Sequencer {
                     .next()
                     .is_some()
             {
+                // An XREAD takes nothing and needs no reservation, but later writes must still let its read go first.
                 self.waits.expect(reservation);
             }
             self.output.answer(client.read.waiter, Answer::Ok);

@@ -21,7 +21,8 @@ pub(crate) struct YieldQueue {
     ordering_queues: BTreeSet<OrderingQueueId>,
     /// How many pushes to ready keys they have.
     pub(crate) pushes: usize,
-    /// The pushes that have arrived before this time are part of a burst.
+    /// The pushes that have arrived before this time are part of a *burst*: so many were set aside that they go on
+    /// together.
     pub(crate) burst_end_us: u64,
     /// The time of the last tick.
     pub(crate) now_us: u64,
@@ -54,7 +55,8 @@ impl YieldQueue {
         let Query::Leave { seed, .. } = &read.query else {
             return self.has(read.ordering_queue());
         };
-        // The others may be waiting for the very reservation that it ends.
+        // A `Leave` ends a client's wait, and follows only that wait. The other requests may be waiting for the very
+        // reservation that it ends.
         self.requests.iter().any(|request| {
             matches!(request, Waiting::Read(PendingRead { query: Query::Wait(wait), .. }) if wait.run.seed == *seed)
         })

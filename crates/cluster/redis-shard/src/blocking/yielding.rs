@@ -9,6 +9,9 @@
 //! Nothing deadlocks, because a woken client's command never yields, and a request holds no lock while it does. Nothing
 //! starves, because a request yields only to clients that arrived before it, and only for a limited time.
 //!
+//! A command's random *seed* identifies it as that of a woken client. A request's *ordering queue* has the requests of its
+//! connection that must keep their order, and `in_order` says that some of those came before it.
+//!
 //! Codes such as W5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;

@@ -1,7 +1,9 @@
 //! Decides what the move of a Redis database to a dedicated shard means for a command.
 //!
-//! While the database is being copied, writes must be repeated in the copy. Once it has left, a command that uses it together
-//! with another database can no longer run in one shard.
+//! The databases 1 to 15 begin in the shard of slot 0 (`DATABASES_SLOT`). One moves by being copied there in steps
+//! (*staging*); a split then makes the copy a *dedicated* shard of its own. While the database is being copied, writes must
+//! be repeated in the copy. Once it has left, a command that uses it together with another database can no longer run in
+//! one shard.
 //!
 //! Codes such as I2 name rules in `docs/internals/rules.md`.
 
@@ -33,6 +35,7 @@ pub(crate) fn action_for(state: &mut Execution<'_>, op: &Op) -> Result<MoveActio
 
 fn action_in_databases(state: &mut Execution<'_>, op: &Op) -> Result<MoveAction, EngineError> {
     let space = state.descriptor.sessions;
+    // The state is a row of the shard. The notes cache it while these entries are applied.
     let move_state = match state.model_notes.edit::<Notes>().move_state {
         Some(known) => known,
         None => MoveState::load(&state.txn, space)?,

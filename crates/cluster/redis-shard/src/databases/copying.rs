@@ -1,5 +1,7 @@
-//! A replica's part in moving a database to a dedicated shard (rules I). Every replica of the shard of slot 0 applies the
-//! steps that copy the database, and `execution` mirrors the writes in between. The leader proposes one step at each tick.
+//! A replica's part in moving one of Redis's databases 1 to 15 to a *dedicated* shard of its own (rules I). They all begin
+//! in the shard of slot 0. The move copies the database's rows in steps, each a log entry, and a split then makes the copy
+//! a shard. Every replica of the shard of slot 0 applies the steps that copy the database, and `execution` mirrors the
+//! writes in between. The leader proposes one step at each tick.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -14,6 +16,7 @@ use quorate_store::redis_hooks::{Execution, NewWrite, Search, Searcher, ShardOut
 use crate::execution::Execute as _;
 use crate::notes::Note;
 
+/// A step copies this many times the rows that one command may use on the event loop's thread.
 const STEP_FACTOR: u64 = 5;
 
 /// A request waits for a move of fewer steps than this. A longer move could outlast its timeout.
@@ -32,9 +35,11 @@ pub(crate) struct DatabaseMove {
 /// The leader's state. The move itself is replicated, so a new leader continues it.
 #[derive(Debug, Default)]
 pub(crate) struct Moving {
+    /// `None` if no move is under way, or if this leader has not found out yet.
     pub(crate) current: Option<DatabaseMove>,
     /// The term in which this leader has read whether an earlier one has begun a move.
     known_in: Term,
+    /// The read that finds that out, which may need a background job.
     search: Search<MoveState>,
     /// The approximate log position of the last step. An extra step does no harm.
     proposed: (Term, Index),
@@ -46,6 +51,7 @@ impl Moving {
         !has_databases(shard.descriptor) || self.known_in == shard.raft.term() && self.current.is_none()
     }
 
+    /// The step to propose at this tick, if a move is under way and the last step is applied.
     pub(crate) fn next_step(
         &mut self,
         searcher: &mut dyn Searcher,
@@ -148,7 +154,7 @@ pub(crate) fn apply_step(
     Ok(())
 }
 
-/// The database that the store names.
+/// The number of a database that the store calls an unsplittable key space.
 pub(crate) fn database_of(moved: Unsplittable) -> u8 {
     moved.database_number().expect("only databases move")
 }

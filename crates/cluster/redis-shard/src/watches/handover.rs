@@ -1,8 +1,10 @@
 //! Keeps watches intact when their keys get another leader by plan: in a transfer, a split or a merge (V5).
 //!
-//! The old leader lists the watches that are intact at its applied index. A replica adopts them when it has applied exactly
-//! as much, and from then on every entry that it applies breaks them as on a leader. So its table is right whenever it is
-//! elected. If the list is lost or comes too late, the watches are broken, which is always safe.
+//! The keys that clients WATCH are kept only in the leader's memory. A watch is *intact* until its key is written, and
+//! *broken* afterwards, which makes its EXEC fail. The old leader lists the watches that are intact at its applied index. A
+//! replica adopts them when it has applied exactly as much, and from then on every entry that it applies breaks them as on
+//! a leader. So its table is right whenever it is elected. If the list is lost or comes too late, the watches are broken,
+//! which is always safe.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -75,6 +77,7 @@ impl Sequencer {
         // Entries after the index may have broken the watches unseen.
         if let Some((_, intact)) = reached.filter(|(index, _)| *index == shard.applied.index) {
             self.watches.adopt(intact, now_us);
+            // Makes the next use as a leader wait for the unapplied entries, whose keys the table does not know.
             self.watches_term = None;
         }
     }

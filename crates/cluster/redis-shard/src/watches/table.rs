@@ -1,7 +1,11 @@
 //! WATCH at the leader (rules V): when the in-memory table of watched keys can be trusted, and how its size is bounded.
 //!
-//! WATCH gives the client a mark for each key, and EXEC brings the marks back. The leader checks them just before it
-//! proposes the transaction, and puts the verdicts into the entry, so that all replicas agree.
+//! WATCH gives the client a *mark* for each key, which stays in the table until the key is written, and EXEC brings the
+//! marks back. The leader checks them just before it proposes the transaction, and puts the verdicts into the entry, so
+//! that all replicas agree.
+//!
+//! A key is *in doubt* while an entry that may write it is in the log and not applied. Its watches cannot be checked until
+//! then.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 

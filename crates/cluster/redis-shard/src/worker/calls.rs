@@ -31,6 +31,7 @@ use crate::watches::table::bound_watches;
 ///
 /// If its settings cannot be read from the engine.
 pub fn start_worker(start: WorkerStart<'_>) -> Result<Box<dyn WorkerModel>, EngineError> {
+    // The node's first worker, unless this is it. The others share its caches.
     let first: Option<&Worker> = start.first.and_then(|first| first.downcast_ref());
     Ok(Box::new(Worker {
         pubsub: PubSub::load(start.engine)?,

@@ -1,6 +1,10 @@
 //! Drives the coordinators of cross-shard transactions whose shards are led here (rules C). The protocol is in
 //! `coordinator`; this file feeds it and carries out its output.
 //!
+//! A coordinator is the leader of a shard without keys. It commits transactions in *batches*, by two-phase commit, and its
+//! log entry `Decide` is the commit point. A *pass* executes a batch on a script thread. *Receipts* acknowledge that a
+//! batch's pub/sub messages have reached the subscribers' nodes.
+//!
 //! Codes such as C7 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, ForwardBody, Op, Outcome, Query, Unsplittable};
@@ -47,7 +51,8 @@ impl Worker {
                 return self.coordinators.take(shard, member, request.in_order);
             }
             ForwardBody::Read(Query::Decision(batch)) => {
-                // O5: the requests that wait for the batch's locks take an answer for progress.
+                // A shard asks about a batch that it has prepared. It takes "pending" for progress, and extends the
+                // timeouts of the requests that wait for the batch's locks (O5). So a stalled batch gets a timeout instead.
                 let since_us = times
                     .mono_us
                     .saturating_sub(STALLED_TIMEOUTS * io.options().election_timeout_us());

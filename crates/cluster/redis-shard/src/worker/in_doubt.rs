@@ -1,8 +1,8 @@
 //! The termination protocol of two-phase commit (rules C).
 //!
-//! A shard that has prepared a cross-shard batch keeps its keys locked until the coordinator sends `Finish`. That message can
-//! be lost with a connection or a leader. So the worker asks the coordinator about each batch that has been prepared for a
-//! whole tick, and proposes the `Finish` itself.
+//! A shard that has prepared a *batch* (cross-shard transactions that commit together) is *in doubt*: it keeps its keys
+//! locked until the coordinator sends `Finish`. That message can be lost with a connection or a leader. So the worker asks
+//! the coordinator about each batch that has been prepared for a whole tick, and proposes the `Finish` itself.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -22,6 +22,7 @@ const TIMEOUT_MS: u32 = 2_000;
 /// The questions that are in flight. One question serves all shards of the worker that have prepared the batch.
 #[derive(Default)]
 pub(super) struct InDoubt {
+    /// How many questions were sent. It numbers their requests.
     count: u64,
     asked: BTreeMap<RequestId, BatchId>,
 }

@@ -1,6 +1,10 @@
 //! Connects publish/subscribe (`pubsub`) to the store. This file gives it the state of the local replicas and requests,
 //! releases the answers that waited for messages to be delivered, and proposes its entries.
 //!
+//! A write is answered only when its shard's earlier messages have *receipts*: acknowledgements from the workers with
+//! subscribers (E9). A shard is *settled* when it lacks none. A store that owes one for too long is *overdue*, and the
+//! leader proposes an entry that lets the shard go on without it (E10).
+//!
 //! Codes such as E12 name rules in `docs/internals/rules.md`.
 
 use std::any::Any;
@@ -20,6 +24,7 @@ use crate::pubsub::{PubSub, WorkerState};
 use crate::replica::Redis;
 
 impl Worker {
+    /// The pub/sub state, and its way to send to other stores and to this worker's clients.
     pub(super) fn pubsub_and<'a>(&'a mut self, store: &'a mut dyn Io) -> (&'a mut PubSub, Wires<'a>) {
         let clients = &mut self.for_clients;
         (&mut self.pubsub, Wires { store, clients })
@@ -37,6 +42,7 @@ impl Worker {
         result
     }
 
+    /// Calls `work` with the pub/sub state and a view of this worker's replicas.
     fn lend_pubsub<T>(
         &mut self,
         context: &mut WorkerContext<'_>,

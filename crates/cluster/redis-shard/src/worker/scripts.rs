@@ -12,7 +12,7 @@ use crate::scripts::run_round::ShardRoundResult;
 use crate::scripts::tasks::RoundOf;
 use crate::sequencer::Sequencer;
 
-/// Calls the sequencer of a shard, if its replica is here.
+/// Calls the *sequencer* of a shard (the leader's concurrency control, in which scripts wait), if its replica is here.
 pub(super) fn with_sequencer<T>(
     context: &mut WorkerContext<'_>,
     shard: ShardId,
@@ -42,6 +42,7 @@ pub(super) fn begin_round(
     Ok(())
 }
 
+/// Takes a round's result from its thread, and proposes the effects unless the sequencer discards them.
 pub(crate) fn round_ended(
     context: &mut WorkerContext<'_>,
     mut result: ShardRoundResult,

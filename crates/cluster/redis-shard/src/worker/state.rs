@@ -19,11 +19,17 @@ pub(crate) struct Worker {
     pub(crate) pubsub: PubSub,
     /// Whether answers may have to wait for subscribers somewhere in the cluster (E9).
     pub(super) has_subscribers: bool,
+    /// What pub/sub has for this worker's connections, until the worker takes it.
     pub(crate) for_clients: ForClients,
+    /// The coordinators of cross-shard transactions that this worker leads.
     pub(crate) coordinators: Coordinators,
+    /// The questions to coordinators about transactions that stay prepared.
     pub(super) in_doubt: InDoubt,
+    /// The code of scripts and functions.
     pub(crate) code_cache: CodeCache,
+    /// The replies that are sent in parts.
     pub(crate) long_replies: LongReplies,
+    /// The engine snapshots from which a KEYS reads its pages.
     pub(crate) listings: Listings,
     /// The messages of the entries that are being applied. They are sent once those are written to the engine.
     pub(crate) outbox: Outbox,
