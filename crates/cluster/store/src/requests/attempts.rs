@@ -4,6 +4,11 @@
 //! retried whatever happened to the attempt, because the shard applies it at most once (O2). But once the outcome of
 //! any attempt is unknown, the client must not be told that the write was not applied. `Routed::unsure` remembers that.
 //!
+//! A `Routed` is the request with its state across attempts. It waits for a retry in its *ordering queue* (`queues`), with
+//! the other requests of its connection that must keep their order. Where a write of unknown outcome cannot simply be sent
+//! again, it becomes a *question* (`in_question`): the shard says whether it was applied, and if not, guarantees that it
+//! never will be.
+//!
 //! Codes such as O2 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CoordinatorReason, Outcome, SessionRefusal, UnknownReason, addressing};
@@ -19,7 +24,8 @@ use crate::pending::waiters::Waiter;
 use crate::shards::Shards;
 
 impl Requests {
-    /// Handles the outcome of a request that a local replica had accepted.
+    /// Handles the outcome of a request that a local replica had accepted. Only `Waiter::Session` has kept its request, and
+    /// so can be retried. `Waiter::BlindWrites` stands for several plain SETs that were packed into one operation.
     pub(crate) fn ended(&mut self, host: &mut Host, waiter: Waiter, outcome: Outcome) {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
@@ -74,6 +80,7 @@ impl Requests {
     ) {
         match outcome {
             Outcome::Done(answer) if routed.in_question.is_none() && !self.is_premature(&routed) => {
+                // The controller's answer to a request to merge shards must still be confirmed; see `merge_answers`.
                 match border_of(&routed.request.body).cloned() {
                     None => self.conclude(host, &routed, ClientOutcome::Done(answer)),
                     Some(border) => self.merge_answered(host, *routed, border, answer),
@@ -115,8 +122,8 @@ impl Requests {
             Outcome::DiskFull if routed.unsure.is_none() => {
                 self.conclude(host, &routed, ClientOutcome::NotApplied(Refusal::DiskFull));
             }
-            // An earlier attempt may have been applied, so ask the shard. If it was not, the next attempt is refused
-            // with this reason.
+            // The disk is full, but an earlier attempt may have been applied, so ask the shard. If it was not, the next
+            // attempt is refused with this reason.
             Outcome::DiskFull => self.queues.query_write_status(routed),
             Outcome::NeedsCoordinator(reason) => self.needs_coordinator(host, routed, reason),
             Outcome::Late { silent } => {
@@ -126,7 +133,7 @@ impl Requests {
             Outcome::Superseded => self.queues.returned(routed, None),
             Outcome::Session(refusal) => self.session_refused(host, routed, refusal),
             Outcome::Unknown(UnknownReason::Forgotten) if routed.may_change_session() => {
-                // There was no other attempt, and this one did not run.
+                // The shard has dropped the session. There was no other attempt, and this one did not run.
                 self.change_session(routed, false);
             }
             Outcome::Unknown(UnknownReason::Forgotten) if is_write => {
@@ -173,6 +180,8 @@ impl Requests {
         self.conclude(host, routed, outcome);
     }
 
+    /// Handles a shard's refusal of a write's session. `FromFuture` says that the session was opened too far ahead of the
+    /// shard's clock (S1).
     fn session_refused(&mut self, host: &mut Host, routed: Routed, refusal: SessionRefusal) {
         match (refusal, routed.unsure) {
             (SessionRefusal::FromFuture, _) if routed.may_change_session() => {
@@ -248,14 +257,14 @@ impl Requests {
         self.queues.returned(routed, None);
     }
 
-    /// Retries such a request at once, if the updated shard map names its leader.
+    /// Retries a request that `take_back_moved` has queued at once, if the updated shard map names its leader.
     pub(crate) fn reroute(&mut self, host: &Host, shards: &Shards, queue: OrderingQueueKey) {
         let Some(routed) = self.queues.first(queue) else {
             return;
         };
         let shard = shards.shard_of(&routed.request);
         let leader = shard.and_then(|shard| shards.leader_of(shard));
-        // If the key space has moved to a dedicated shard that is not known here yet, an immediate retry would bounce
+        // If its database has moved to a shard of its own that is not known here yet, an immediate retry would bounce
         // again.
         let body = &routed.request.body;
         let leader = leader.filter(|_| {

@@ -5,6 +5,8 @@
 //! returns to its ordering queue (one connection's requests for one slot), and the driver (the server or the simulator)
 //! resumes it when the client's connection can take that much output. A slow client therefore cannot make the node buffer
 //! large answers without bound.
+//!
+//! A request's `room` is that limit. A read is *premature* while an earlier request of its queue waits for a retry.
 
 use quorate_proto::{Outcome, Response};
 use quorate_storage::StoreId;

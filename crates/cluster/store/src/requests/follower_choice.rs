@@ -1,8 +1,8 @@
 //! Decides whether a read is served by this node's replica instead of the leader (follower reads).
 //!
-//! An ordering queue treats the follower as a separate store (R7). So a read goes there only after the earlier writes
-//! of its queue have completed, and its read index covers them. The follower answers in order, and the rules of
-//! `ordering_queues` do the rest.
+//! An *ordering queue* (one connection's requests for a slot) treats the follower as a separate store (R7). So a read goes
+//! there only after the earlier writes of its queue have completed, and its read index covers them. The follower answers in
+//! order, and the rules of `ordering_queues` do the rest.
 //!
 //! Codes such as R7 name rules in `docs/internals/rules.md`.
 

@@ -54,7 +54,8 @@ impl ForwardWindows {
         !self.ready.is_empty()
     }
 
-    /// Takes a request of `bytes` that must not pass its client's waiting ones. Returns whether it may be sent now.
+    /// Takes a request that must not pass its client's waiting ones. `bytes` is what `counted_bytes` has returned, so 0 for
+    /// a small one. Returns whether it may be sent now; otherwise it waits here.
     #[inline]
     pub(super) fn offer(
         &mut self,
@@ -127,7 +128,8 @@ impl ForwardWindows {
         ids
     }
 
-    /// Returns whether requests wait for the window.
+    /// Records that a write in flight has made progress, which extends the timeouts of those that wait (O5). Returns
+    /// whether any do.
     pub(super) fn note_progress(&mut self, route: Route, at_us: u64) -> bool {
         let awaited = (self.windows.get_mut(&route)).filter(|window| !window.waiting.is_empty());
         (awaited.map(|window| window.progress_us = window.progress_us.max(at_us))).is_some()

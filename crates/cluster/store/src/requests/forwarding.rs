@@ -2,6 +2,10 @@
 //! until it is answered or given up, and its deadline is extended while the leader reports progress. Large writes may
 //! first wait for their *window*, which limits the bytes in flight to a shard (`forward_windows`).
 //!
+//! A shard's *epoch* changes with its members and its range, and a leader returns a request that was routed by an outdated
+//! range. `in_order` tells the leader that a request follows others of its connection that are in flight. A write's
+//! *reserve* is the end of its timeout, which is kept for a refusal to travel back (O3).
+//!
 //! Codes such as O3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Epoch, ForwardBody, Outcome, PeerMessage, Request, Response, UnknownReason};

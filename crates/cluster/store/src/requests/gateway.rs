@@ -7,6 +7,10 @@
 //! A request for a shard led by another worker of this store is forwarded too, but needs no session, because messages
 //! between workers are never lost.
 //!
+//! A `Routed` is a request with its state across attempts, and a `Ticket` is the part that is needed to answer it. Its
+//! *ordering queue* has the requests of its connection for the same slot. A `ForLeader` is a request that the caller is to
+//! hand to a replica of this worker.
+//!
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
@@ -38,7 +42,7 @@ use crate::shards::router::ShardLocation;
 use crate::time::Times;
 use crate::workers::division::Worker;
 
-/// The border that a request asks the controller to remove, if it is such a request.
+/// If a request asks the controller (the shard that manages the cluster) to merge two shards, the border between them.
 #[inline]
 pub(super) fn border_of(body: &ForwardBody) -> Option<&Address> {
     match body {
@@ -85,7 +89,8 @@ pub(super) struct Forward {
     pub(super) to: StoreId,
     pub(super) shard: ShardId,
     pub(super) routed: Box<Routed>,
-    /// The tick in which `to` was found to have lost the shard's leadership.
+    /// The tick in which `to` was found to have lost the shard's leadership. The attempt is given up an election timeout
+    /// later.
     pub(super) deposed: Option<u64>,
     /// The bytes that it takes of its [window](super::forward_windows) once it is sent.
     pub(super) bytes: usize,
@@ -114,6 +119,7 @@ pub(crate) struct Requests {
     pub(super) early: BTreeMap<u64, (StoreId, Response)>,
     /// Orders each connection's requests, and holds those that are waiting.
     pub(super) queues: OrderingQueues,
+    /// The sessions for forwarded writes whose clients have none.
     pub(super) own: OwnSessions,
     prerequisites: Prerequisites,
     pub(super) reply_sources: ReplySources,
@@ -160,7 +166,8 @@ impl Requests {
         &mut self.own
     }
 
-    /// Accepts a new request. Returns it if a replica of this worker leads its shard and can take it now.
+    /// Accepts a new request. `room` limits the size of a read's answer. Returns the request if a replica of this worker
+    /// leads its shard and can take it now.
     pub(crate) fn arrive(
         &mut self,
         host: &mut Host,
@@ -174,7 +181,8 @@ impl Requests {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::KeyTooLong));
             return None;
         }
-        // Connections leave further requests in their sockets, and clients' requests may depend on the store's own.
+        // Only requests whose client has a deadline of its own (`limit_ms`) are refused under load. Redis connections slow
+        // down by leaving further requests in their sockets, and clients' requests may depend on the store's own.
         if self.under_way > host.options.requests_max && request.limit_ms.is_some() && !request.id.is_own() {
             self.reply(host, request.id, ClientOutcome::NotApplied(Refusal::Busy));
             return None;
@@ -330,6 +338,8 @@ impl Requests {
         (mut routed, verdict): (Box<Routed>, Clearance),
     ) -> Option<ForLeader> {
         let ticket = routed.ticket();
+        // A later request has taken effect, so this write must not run any more. If an earlier attempt may have, ask the
+        // shard.
         if verdict == Clearance::Overtaken && routed.settle(&self.queues.question_about) {
             self.queues.wait(*routed);
             return None;
@@ -381,8 +391,9 @@ impl Requests {
         None
     }
 
-    /// I7: keeps a request from a dedicated shard, because it was made for the home shard.
-    /// Returns the read of what it lacks if a replica of this worker is to take that.
+    /// I7: keeps back a request for a database that has just moved from the shard of slot 0 to one of its own. The new
+    /// shard lacks what the old one stores for all databases, such as the code of scripts. So that is fetched first, or the
+    /// request goes to the coordinator. Returns the fetching read if a replica of this worker is to take it.
     #[cold]
     fn hold_back(
         &mut self,

@@ -1,8 +1,9 @@
 //! Has a shard confirm that a merge is done, before its client is told so (F9).
 //!
-//! The controller answers a request to merge from its map, which follows heartbeats. So it may still show one shard where
-//! a split has already made two, and call the border gone. The request therefore goes on to the shard that has the
-//! border's address, as a linearizable read. It keeps its target, and so its place in its ordering queue.
+//! A request to merge names the *border* between two shards. The controller (the shard that manages the cluster) answers it
+//! from its map of shards, which follows heartbeats. So it may still show one shard where a split has already made two, and
+//! call the border gone. The request therefore goes on to the shard that has the border's address, as a linearizable read.
+//! It keeps its target, and so its place in its ordering queue.
 //!
 //! Codes such as F9 name rules in `docs/internals/rules.md`.
 

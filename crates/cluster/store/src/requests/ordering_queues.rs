@@ -1,10 +1,10 @@
 //! Keeps a connection's pipelined requests in order across retries and leader changes.
 //!
 //! The requests of one stream (a connection) for one target (a slot) form an **ordering queue**. So do all requests of a
-//! stream that keeps its order across slots (O8). They must take effect
-//! in arrival order, whichever route they take. Several may be in flight at once, because a leader processes a
-//! connection's requests in order. But a request can *come back* for a retry, because it was not proposed (O1) or
-//! because it has an exactly-once session and its outcome is unknown (O2). Six rules preserve the order:
+//! stream that keeps its order across slots (O8). The store numbers all requests as they arrive, which is their `order`.
+//! They must take effect in that order, whichever route they take. Several may be in flight at once, because a leader
+//! processes a connection's requests in order. But a request can *come back* for a retry, because it was not proposed (O1)
+//! or because it has an exactly-once session and its outcome is unknown (O2). Six rules preserve the order:
 //!
 //! 1. All requests in flight are at the same store. A request for another store waits until they have completed,
 //!    because neither store would know of the other's requests. A follower that serves reads counts as a separate store
@@ -114,7 +114,7 @@ pub(crate) struct OrderingQueue {
     newest: u64,
     /// The highest order of a request that has taken effect, or may take effect.
     decided: u64,
-    /// The leader, according to the store that returned the waiting requests.
+    /// The leader, according to the store that returned the waiting requests. `None` if that named none.
     hint: Option<StoreId>,
     /// Set when an immediate retry would fail like the last attempt. The queue then waits for a tick or a new leader.
     held: bool,
@@ -129,7 +129,7 @@ pub(crate) struct OrderingQueue {
     coordinator: u8,
     /// Whether a coordinator has sent a request back, so that all further ones go to the first.
     has_met_conflict: bool,
-    /// The key space whose dedicated shard has the requests in flight, if any.
+    /// The database (one of 1 to 15) for which the requests in flight are, if it has a shard of its own; see `dedicated`.
     dedicated: Option<Unsplittable>,
     /// Set while something is being fetched for the first waiting request; see `prerequisites`.
     awaits_prerequisite: bool,
@@ -163,7 +163,8 @@ impl OrderingQueue {
         self.reads > 0 || self.writes > 0
     }
 
-    /// Whether the next waiting request may go to `to`.
+    /// Whether the next waiting request may go to `to`, which is `None` while no leader is known. `ticket.settles` says
+    /// that the request is a question.
     fn check(&self, ticket: &Ticket, to: Option<Server>) -> Clearance {
         if ticket.order < self.decided && !ticket.settles {
             return Clearance::Overtaken;
@@ -172,7 +173,9 @@ impl OrderingQueue {
             return Clearance::Wait;
         };
         let busy = self.is_busy();
+        // Rule 2: a later request is in flight, or a question is not answered yet.
         let is_early = !ticket.settles && (ticket.order < self.newest || self.questions > 0);
+        // Rule 1. A request without a version is in flight alone.
         let has_same_version = ticket.shard_version.is_some() && ticket.shard_version == self.shard_version;
         if busy && (self.at != to || !has_same_version || is_early || self.is_exclusive)
             || ticket.write && self.reads > 0
@@ -385,6 +388,7 @@ impl OrderingQueues {
         }
     }
 
+    /// Counts the successes since the last call as progress at `now_us`.
     pub(crate) fn date_success(&mut self, key: OrderingQueueKey, now_us: u64) {
         if let Some(queue) = self.queues.get_mut(&key)
             && std::mem::take(&mut queue.has_succeeded)

@@ -19,9 +19,11 @@ const SESSIONS_MAX: usize = 256;
 pub(crate) struct OwnSessions {
     /// The seed of session ids, unique to this process.
     seed: [u64; 3],
+    /// How many sessions were opened. With `seed`, it makes each id unique.
     opened: u64,
     sessions: Sessions<ShardId>,
-    /// Shards that refused a session as coming from the future, because this store's clock is ahead of theirs.
+    /// Shards that refused a session as coming from the future, because this store's clock is ahead of theirs. A session's
+    /// id holds the time at which it was opened (S1), so theirs are opened by the shard's own time.
     behind: BTreeSet<ShardId>,
 }
 

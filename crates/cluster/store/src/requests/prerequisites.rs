@@ -1,8 +1,9 @@
-//! Fetches what a request needs of the home shard, such as the code of a script, when its key space has just moved to a
-//! dedicated shard (I7).
+//! Fetches what a request needs of the *home shard*, when its database has just moved from there to a *dedicated shard* of
+//! its own (I7). The home shard has slot 0, and stores what Redis's databases 1 to 15 share, such as the code of scripts.
 //!
-//! The request waits at the head of its ordering queue meanwhile, so that no later request of its connection overtakes it.
-//! That is why this is not left to the connection, which would learn of the move only after those have run.
+//! The request waits at the head of its *ordering queue* (its connection's requests for these databases) meanwhile, so that
+//! no later request of its connection overtakes it. That is why this is not left to the connection, which would learn of
+//! the move only after those have run.
 //!
 //! Codes such as I7 name rules in `docs/internals/rules.md`.
 
@@ -21,11 +22,13 @@ const TIMEOUT_MS: u32 = 1_000;
 
 #[derive(Default)]
 pub(super) struct Prerequisites {
+    /// How many fetches have begun. It numbers their requests.
     sent: u64,
     under_way: BTreeMap<RequestId, Fetch>,
 }
 
 struct Fetch {
+    /// Turns the answer into a function that adds the fetched data to a waiting request.
     prerequisite: Prerequisite,
     queue: OrderingQueueKey,
     /// The order of the last request that had arrived when the fetch began. For later ones the answer may be too old (X5).

@@ -1,5 +1,6 @@
-//! Remembers which store streams each long reply, or each listing of a shard. Only that store has the snapshot, so
-//! the further parts are requested there, also if the shard has another leader by then.
+//! Remembers which store streams each long reply, or each *listing* of a shard (the pages of a KEYS). Only that store has
+//! the engine snapshot from which they are read, so the further parts are requested there, also if the shard has another
+//! leader by then.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ impl ReplySources {
     /// Takes a store's response to a forwarded request.
     #[inline]
     pub(super) fn note(&mut self, routed: &Routed, from: StoreId, outcome: &Outcome) {
+        // The flag says whether further parts follow.
         match continuation::after_response(&routed.request.body, outcome) {
             Some((snapshot, true)) => {
                 _ = self.0.insert(

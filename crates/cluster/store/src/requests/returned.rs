@@ -2,8 +2,9 @@
 //! `docs/internals/rules.md`).
 //!
 //! A replica can be elected, or resume after an abandoned merge or transfer, between two forwarded requests of one
-//! connection. If it ran the second, the first could not be retried any more. So the id of a forwarded request tells its
-//! ordering queue:
+//! connection. If it ran the second, the first could not be retried any more. A request is *returned* if it is sent back
+//! unexecuted, to be retried. So that the store can return the later ones too, the id of a forwarded request tells its
+//! *ordering queue* (the requests of one connection that must keep their order):
 //!
 //! ```text
 //! | 35 bits: a counter | 24 bits: a hash of the ordering queue | 5 bits: the sender's worker |

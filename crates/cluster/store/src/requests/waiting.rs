@@ -1,5 +1,9 @@
 //! Resumes waiting requests when a leader becomes known, and fails them when their deadline passes or their shard has
 //! had no leader for too long. They wait in ordering queues, one per connection and slot.
+//!
+//! A *forward* is a request in flight to another store or worker; it is `deposed` once that is known to lead no more. An
+//! *outage* is a period in which a shard has no leader. A request's deadline is extended while what it waits for makes
+//! progress.
 
 use std::collections::BTreeSet;
 

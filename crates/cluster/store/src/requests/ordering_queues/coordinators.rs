@@ -1,9 +1,10 @@
 //! Tracks which coordinators of cross-shard transactions can be reached, and whether they compete for keys (C20).
 //!
-//! A transaction goes to a coordinator by its keys, so those with the same keys meet in one batch. If another
-//! coordinator's batch has locked one of them, the transaction comes back and goes to the first coordinator. Batches that
-//! compete for a key take turns, each with a few transactions, where one batch could have run all. So while many
-//! transactions come back, a worker sends all of them to the first coordinator.
+//! A transaction goes to a coordinator by its keys, so those with the same keys meet in one *batch*: a set of transactions
+//! that lock and commit together. Coordinators are numbered from 0, which is the first. If another coordinator's batch has
+//! locked one of them, the transaction comes back and goes to the first coordinator. Batches that compete for a key take
+//! turns, each with a few transactions, where one batch could have run all. So while many transactions come back, a worker
+//! sends all of them to the first coordinator.
 //!
 //! Codes such as C20 name rules in `docs/internals/rules.md`.
 
@@ -25,6 +26,7 @@ pub(super) struct Coordinators {
     listed_in: Option<u64>,
     /// Rises with each conflict, and falls with each transaction.
     contention: u32,
+    /// Until this tick, all transactions go to the first coordinator.
     contended_until_tick: u64,
 }
 

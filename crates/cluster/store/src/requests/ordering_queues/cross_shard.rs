@@ -1,13 +1,16 @@
 //! Keeps a connection's cross-shard requests in order, wherever the router sends each of them.
 //!
-//! A connection does not route a command on several slots. It leaves all these in one ordering queue. Here, before each attempt,
-//! the router chooses a coordinator (C20), or a shard that has all the keys (C15).
-//! The queue limits that choice in two ways:
+//! A connection does not route a command on several slots. It addresses all these to the pseudo-slot `COORDINATOR_SLOT`,
+//! which puts them into one *ordering queue*, whose requests must keep their order. Here, before each attempt, the router
+//! chooses a coordinator (C20), or a shard that has all the keys (C15). The queue limits that choice in two ways:
 //!
 //! - A coordinator keeps the order of the requests that it gets, so all that are in flight must be at the same one.
 //! - A shard does not keep the order of requests on several slots, since one may wait for a lock, or be returned, while the
 //!   next one runs. So a shard is tried only for a request that is alone in its queue, and the next one waits until it has
 //!   ended.
+//!
+//! A *coordinator* runs such commands with two-phase commit. A cluster may have several, numbered from 0. The others return
+//! a transaction that meets a locked key, and it then goes to the first.
 //!
 //! Codes such as C15 name rules in `docs/internals/rules.md`.
 
@@ -82,13 +85,15 @@ impl OrderingQueue {
         };
         let destination = host.models.redis.route(&routed.request.body, &attempt);
         let tries_shard = matches!(destination, Some(Destination::Shard(_)));
-        // The question whether a write was applied goes where that write went, so it leaves the queue as it is.
+        // `is_exclusive` keeps later requests waiting while this one tries a shard. A request that only asks whether a
+        // write was applied (`in_question`) goes where that write went, so it leaves the flag as it is.
         if routed.in_question.is_none()
             && std::mem::replace(&mut self.is_exclusive, tries_shard) != tries_shard
         {
             // The hint names the leader of the other route.
             self.hint = None;
         }
+        // The queue changes to another coordinator only when nothing is in flight. Until then this request waits.
         if let Some(Destination::Coordinator(number)) = destination
             && number != self.coordinator
         {

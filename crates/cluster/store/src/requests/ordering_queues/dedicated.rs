@@ -1,9 +1,11 @@
 //! Keeps a connection's order across databases that are in different shards (I6).
 //!
-//! A database is in the shard of the home slot until it gets a dedicated
-//! shard. All requests for them name the home slot, so they share an ordering queue. A shard keeps the order of those that it
-//! gets, but two shards know nothing of each other, even if one store leads both. So a request for another shard waits until
-//! those in flight have ended.
+//! Redis's databases 1 to 15 are not divided by slots, so the code calls each an *unsplittable key space*. It is in the
+//! *home shard*, which has slot 0 (`HOME_SLOT`), until a split gives it a *dedicated shard* of its own. All requests for
+//! these databases name slot 0, so those of one connection share an *ordering queue*, in which they must keep their order.
+//!
+//! A shard keeps the order of those that it gets, but two shards know nothing of each other, even if one store leads both.
+//! So a request for another shard waits until those in flight have ended: it sets `is_exclusive` meanwhile.
 //!
 //! Codes such as I6 name rules in `docs/internals/rules.md`.
 
@@ -42,7 +44,8 @@ impl OrderingQueues {
         }
     }
 
-    /// Adds a waiting request, and sends nothing of its queue until [`Self::stop_awaiting_prerequisite`].
+    /// Adds a request that waits for something to be fetched, such as a script's code (see `prerequisites`). Sends nothing
+    /// of its queue until [`Self::stop_awaiting_prerequisite`].
     pub(crate) fn await_prerequisite(&mut self, routed: Routed) {
         self.get_or_create(routed.ticket().ordering_queue)
             .awaits_prerequisite = true;
