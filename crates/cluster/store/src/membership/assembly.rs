@@ -1,9 +1,13 @@
 //! Carries out a decided merge on one store: replaces its two frozen replicas by one of the new shard (F3).
 //!
-//! The two replicas may belong to different workers. Each worker stops its replica, and sends the last descriptor to the
-//! worker of the new shard. That one copies the data of one shard if need be (see `copying`). It then has a job compute the
-//! other rows, and writes them in one batch with both tombstones and the new replica's records.
-//! Until then the engine holds two frozen replicas, so after a crash the store begins again.
+//! A *frozen* replica is one whose state no entry changes any more; once it is stopped it is a `Part`. Its *descriptor* is
+//! the record of its range, its members and its *space*: the key prefix of its rows in the engine. A *tombstone* records
+//! that a replica has ended.
+//!
+//! The two replicas may belong to different workers (threads). Each worker stops its replica, and sends the last descriptor
+//! to the worker of the new shard. That one copies the data of one shard if need be (see `copying`). It then has a job
+//! compute the other rows, and writes them in one batch with both tombstones and the new replica's records. Until then the
+//! engine holds two frozen replicas, so after a crash the store begins again.
 //!
 //! The new replica starts like the child of a split (P4). A store that lacks one of the frozen replicas removes the
 //! other, and gets the new shard by snapshot.
@@ -44,7 +48,9 @@ struct Assembly {
     parts: Vec<Part>,
     /// The search for the smaller part, whose rows are to be copied.
     choosing: Search<ShardId>,
+    /// The copy of that part into the other's space. `None` before it begins, or if none is needed.
     copy: Option<Copy>,
+    /// The job that computes the new shard's first state, once both parts are in one space.
     uniting: Search<United>,
 }
 
@@ -115,6 +121,7 @@ impl Assembly {
             } else {
                 (&*right, &mut *left)
             };
+            // From now on its space has rows outside its range. That must be recorded before any is copied.
             kept.descriptor.is_shared = true;
             let (key, value) = kept.descriptor.record();
             host.write(vec![(key, Some(value))])?;
@@ -181,6 +188,7 @@ fn write(
             .into_iter()
             .for_each(|frozen| registry.end_merge(&frozen.merge));
     }
+    // If the new replica was already removed from this store, or lost with its engine, both parts are only deleted.
     let is_wanted = is_wanted_here(&registry, merged, descriptor.replica);
     let batch = if is_wanted {
         changes.extend([descriptor.record(), applied.record(merged)].map(|(key, value)| (key, Some(value))));

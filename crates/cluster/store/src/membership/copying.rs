@@ -1,8 +1,11 @@
 //! Copies a shard's rows into its neighbor's data space on this store, so that the two can merge (F4, F8).
 //!
+//! A *space* is a key prefix in the storage engine, and a shard's *descriptor* records which one it uses. The *freeze* is
+//! the log entry from which a merging shard takes no requests. A copy must *claim* its target, which takes one at a time.
+//!
 //! A large shard is copied before the freeze, while it serves. Jobs copy it piece by piece, and the rows that are written
-//! meanwhile are copied again. So the freeze has to wait only for the last few of those. A small shard is copied in the same
-//! way after the merge is decided; see `assembly`.
+//! meanwhile are copied again. So the freeze has to wait only for the last few of those. A small shard is copied in the
+//! same way after the merge is decided; see `assembly`.
 //!
 //! Nothing of this is durable or replicated. The neighbor's descriptor says that its space is shared, so it ignores the
 //! copied rows, and after a restart they are garbage like any others that no shard has.
@@ -39,16 +42,19 @@ const UNWANTED_TIMEOUTS: u64 = 20;
 pub(crate) struct Copy {
     shard: ShardId,
     rows: RowCopy,
-    /// Set once the target is claimed: a batch that follows the deletion of all garbage in it.
+    /// Set once the target is claimed: an engine batch that follows the deletion of all garbage in it. The copy begins when
+    /// that is durable.
     cleared: Option<BatchSeq>,
     /// The rows that were written since the running or last job took its view, or that it has left.
     changed: BTreeSet<Bytes>,
+    /// The running step. It returns how far the copy has got, the changed rows that it has left, and the rows to write.
     job: Search<(RowCopy, BTreeSet<Bytes>, WriteBatch)>,
     /// How many changed rows the job has.
     in_job: usize,
     /// Whether rows were written that `changed` lacks. The copy is then of no use.
     has_missed_rows: bool,
-    /// The last batch of the ranges. The freeze waits for a flush, which should not have much to write.
+    /// The engine batch of the latest step through the shard's ranges. The freeze waits for the engine to flush, which
+    /// should then not have much to write, so the copy counts as done only when this is durable.
     bulk: BatchSeq,
 }
 
@@ -100,6 +106,7 @@ impl Copy {
         // F4: the target may still have old rows of the span. The engine does not order their deletion with batches, so it
         // must be durable before the copy is written.
         if self.cleared.is_none() && host.spaces.undeleted.claim(self.target(), self.shard) {
+            // Rewrites a record that never changes, only to get a batch whose durability can be awaited.
             let (key, value) = formatted_record();
             self.cleared = Some(host.write(vec![(key, Some(value))])?);
         }
@@ -127,6 +134,7 @@ impl Copy {
 
 /// Deletes the rows of a copy whose target is claimed, and ends the claim.
 pub(super) fn drop_copy(host: &mut Host, rows: &RowCopy) -> Result<(), EngineError> {
+    // The deletion must follow a batch. Any will do, so this rewrites a record that never changes.
     let (key, value) = formatted_record();
     let batch = host.write(vec![(key, Some(value))])?;
     host.drop_data(batch, ShardId(0), rows.written());

@@ -3,8 +3,11 @@
 //!
 //! 1. A request, by an operator or by the controller, has the model propose the first step. From then on the move is
 //!    replicated state.
-//! 2. The model of each leader proposes further steps, which copy the key space while it serves.
+//! 2. The model of each leader proposes further steps, which copy the database while it serves.
 //! 3. Once a step has left nothing to copy, the leader proposes a split, whose new shard begins on the copy.
+//!
+//! The *model* is the code that gives commands and rows their meaning. `Unsplittable` names the database, which is never
+//! divided by slots.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 

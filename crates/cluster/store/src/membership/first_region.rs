@@ -1,4 +1,6 @@
-//! Creates a replica of the first shard of an on-demand key space, as instructed by the controller.
+//! Creates a replica of the first shard (*region*) of a key space that exists only once it is used, such as TiKV's or
+//! etcd's keys, or a coordinator of cross-shard transactions. The controller, the shard that manages the cluster, instructs
+//! each member store to do so.
 //!
 //! Each member store writes the same empty state, as for the child of a split (P4). A store that misses the instruction
 //! gets its replica from the leader, by snapshot. The instruction may be repeated at any later time, so it must be
@@ -37,6 +39,7 @@ pub(crate) fn create(
     if has_begun || is_outdated || host.is_stopping() {
         return Ok(());
     }
+    // A new key prefix in the engine, for the shard's rows. `first.space` is the key space.
     let space = host.spaces.take();
     let descriptor = Descriptor::initial((shard, replica), span, first.members.clone(), space);
     let applied = Applied::first(0);

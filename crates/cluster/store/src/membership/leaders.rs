@@ -1,6 +1,7 @@
-//! Leadership policy on top of Raft: campaigning early when the leader is known to be gone, transferring leaderships
-//! away from a store that is stopping or unhealthy, and balancing leaders when the controller does not. A leader that
-//! an operator has chosen is exempt from that balancing until its term ends.
+//! Leadership policy on top of Raft: campaigning early when the leader is known to be gone, transferring leaderships away
+//! from a store that is stopping or unhealthy, and balancing leaders when the controller does not. A leader that an
+//! operator has chosen is exempt from that balancing until its term ends (`chosen_for`). The *controller* is the shard that
+//! manages the cluster; its schedulers may be switched off.
 //!
 //! Codes such as L2 name rules in `docs/internals/rules.md`.
 
@@ -105,6 +106,7 @@ pub(crate) fn campaign_early(
     if !leader_lost && !first {
         return Ok(());
     }
+    // The reachable voters are ranked by store id. Adding the shard's id spreads a lost store's leaderships over them.
     let rank = replica
         .other_voters()
         .filter(|(_, on)| host.peers.is_up(*on) && *on < host.id())
@@ -136,6 +138,7 @@ fn spread(host: &mut Host, shards: &mut Shards, times: Times) -> Result<(), Stor
     {
         return Ok(());
     }
+    // Idle shards *hibernate*, and get no ticks. A few of them are looked at each time.
     let seen = shards
         .awake()
         .chain(shards.visit_hibernating(host.ticks() / SPREAD_TICKS));

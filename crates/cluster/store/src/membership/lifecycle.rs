@@ -9,6 +9,11 @@
 //! is durable, the data is deleted in slices, and then the log, unless an archive still needs it. If a crash interrupts
 //! this, the next start finishes it.
 //!
+//! A *tombstone* records that a replica was removed, so that a late message cannot create it again. A replica in
+//! *quarantine* neither votes nor serves until it is rebuilt. The *registry* lists the replicas of all of the store's
+//! threads. `shards.tell` sends a peer what this store knows of a shard, from which a removed replica learns of its
+//! removal.
+//!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
@@ -122,6 +127,7 @@ pub(crate) fn misdirected(
     }
 }
 
+/// Writes an empty replica with the id `own`. `leader` is the replica whose message has caused that, with its store.
 fn create(
     host: &mut Host,
     shards: &mut Shards,
@@ -262,6 +268,7 @@ pub(crate) fn take_out(host: &mut Host, shards: &mut Shards, replica_index: usiz
     replica
 }
 
+/// The description of a shard for the tombstone of a replica that never had any state.
 fn nothing_known(shard: ShardId) -> ShardInfo {
     ShardInfo {
         shard,

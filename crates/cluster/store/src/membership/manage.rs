@@ -16,6 +16,9 @@
 //! change back (M2). `next_step` in `replica/steps.rs` chooses each step; this module supplies liveness, timeouts and
 //! proposals.
 //!
+//! `manage` also takes the requests to split and merge, and passes them on. A *border* is the slot or key at which a shard
+//! starts. It is *automatic* if no operator has asked for it, so that the scheduler may merge across it.
+//!
 //! Codes such as M1 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{
@@ -86,10 +89,12 @@ pub(crate) fn manage(
             request_merge(host, shards, replica_index, (*right, *is_automatic), write);
             return Ok(());
         }
+        // The border exists already. Now that an operator wants it, the scheduler must leave it.
         Manage::Split { .. } | Manage::SplitAt(_) if names_automatic_start(descriptor, request) => {
             shards[replica_index].take_write(host, times, Op::Merge(MergeStep::KeepStart), None, write);
             return Ok(());
         }
+        // This data model decides by itself which of its shards may merge.
         Manage::ReleaseStart if host.models.of(&descriptor.span).owns_borders() => {
             Err(CommandError::BorderInUse)
         }
@@ -109,6 +114,7 @@ pub(crate) fn manage(
                 write,
             );
         }
+        // The split has been made already.
         Manage::SplitAt(border)
             if border == descriptor.span.start()
                 || descriptor.gave_away(|| Unsplittable::at(border.slot())).is_some() =>
@@ -117,6 +123,7 @@ pub(crate) fn manage(
             return Ok(());
         }
         Manage::SplitAt(border) => {
+            // Each of Redis's databases 1 to 15 has a pseudo-slot. A split there moves it to a shard of its own.
             let Some(moved) =
                 crate::model::databases::split_off_at(shards[replica_index].descriptor(), border)
             else {

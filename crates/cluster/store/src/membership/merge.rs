@@ -19,6 +19,11 @@
 //! version. The right leader rolls back once it learns of that version. Nothing but these entries is durable, and a new
 //! leader goes on from them.
 //!
+//! A *frozen* shard takes no requests, and no entry changes its rows. The left leader keeps its progress up to the freeze
+//! in memory, as a `MergePlan`. It gets the ids of the new shard and its replicas from the *controller*, the shard that
+//! manages the cluster. A *space* is the key prefix of a shard's rows in the engine; the merged shard needs both parts in
+//! one.
+//!
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, CommandError, ControlCommand, Merge, MergeStep, Op, Outcome};
@@ -47,7 +52,8 @@ const COPY_SILENCE_TIMEOUTS: u64 = 10;
 /// It is also given up after this time, because the left shard can neither split nor change its members meanwhile.
 const COPY_US_MAX: u64 = 1_800_000_000;
 
-/// Takes a request to merge a shard that this store leads with its right neighbor.
+/// Takes a request to merge a shard that this store leads with its right neighbor. `is_automatic` says that the scheduler
+/// asks, which may not remove a border that an operator has asked for.
 pub(crate) fn request_merge(
     host: &mut Host,
     shards: &mut Shards,
@@ -130,7 +136,8 @@ fn check(
     {
         CommandError::NotAligned
     } else if !model.is_migrated(view, left)? || !model.is_migrated(view, &right)? {
-        // Prepared batches are no obstacle here: a busy shard nearly always has one, and the freeze waits for it.
+        // A shard still has rows in an old format. Prepared cross-shard transactions are no obstacle here: a busy shard
+        // nearly always has one, and the freeze waits for it.
         CommandError::NotReady
     } else {
         return Ok(Ok(Checked {
@@ -220,6 +227,7 @@ pub(crate) fn ids_for_merge(host: &mut Host, replica: &mut Replica, times: Times
     if !are_large {
         return freeze(host, replica, times, merge, write);
     }
+    // For each store: the tick in which it was last heard of, and whether its copy is done.
     let stores = merge
         .replicas
         .iter()

@@ -10,6 +10,7 @@
 //! | `merge` | checks a request to merge two shards, and freezes the left one (rules F) |
 //! | `copying` | brings the rows of two shards that merge into one data space |
 //! | `assembly` | turns the frozen replicas of a decided merge into one of the new shard |
+//! | `borders` | lets the scheduler merge the shards with which the cluster began |
 //! | `dedication` | moves a database to a dedicated shard, which ends in a split |
 //! | `first_region` | creates the first shard of an on-demand key space |
 //!

@@ -19,9 +19,10 @@
 //! has already created an empty child and then applies the entry after all, the entry supplies the data (scenarios
 //!
 //!
-//! A split at the address of an [`Unsplittable`] key space is a special case: it gives that key space a dedicated
-//! shard, provided that it is empty or staged (see `dedication`). The parent's span is unchanged, and the child gets a copy
-//! of the session table.
+//! Each of Redis's databases 1 to 15 is an [`Unsplittable`] key space, with a pseudo-slot as its address. A split there is
+//! a special case: it gives that database a *dedicated* shard of its own, provided that it is empty or *staged*, which
+//! means that its rows are already copied to the child's prefix (see `dedication`). The parent's span is unchanged, and the
+//! child gets a copy of the session table.
 //!
 //! Codes such as L3 name rules in `docs/internals/rules.md`.
 
@@ -116,7 +117,8 @@ pub(crate) fn begin_split(host: &mut Host, replica: &mut Replica) -> Result<(), 
     Ok(())
 }
 
-/// Computes both shards of a split on the store `here`, or why it is refused. The child's sessions go into `table`.
+/// Computes both shards of a split on the store `here`, or why it is refused. The child's sessions go under the unused key
+/// prefix `table`.
 pub(crate) fn execute(
     models: Models,
     view: &dyn View,
@@ -228,6 +230,7 @@ fn divide(
     let own = child.store_of(child.replica).map(|_| child.replica);
     let replica = &mut shards[replica_index];
     let applied = Applied::first(replica.applied().stamp_ms); // T1
+    // What the parent has in memory for the child's keys, such as clients' WATCHes.
     let inheritance = Vec::from_iter(replica.model.inheritance(&replica.state(), &child.span));
     replica.split_off(&child, kept);
     let parent = replica.descriptor();
@@ -293,6 +296,7 @@ pub(crate) fn start_new_replica(
         inheritance,
     } = new_replica;
     let (shard, own) = (child.shard, child.replica);
+    // A message of the new shard may have created an empty replica already. Its term and vote must be kept.
     let empty = shards.find(shard);
     let before = empty.map_or(HardState::default(), |replica_index| {
         shards[replica_index].raft.hard_state()

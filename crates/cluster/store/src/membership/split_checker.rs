@@ -1,10 +1,12 @@
 //! Decides whether and where to split a shard, on its leader, and proposes the split.
 //!
-//! 1. A border is chosen. For a shard that is too large, the last measurement has one (`replica/size.rs`), and for a
-//!    split by load the sample of requests (`replica/load_sample.rs`). Any other request names it, or else the shard is
-//!    measured now, so that about half of the data is on either side.
-//! 2. The controller allocates ids for the new shard and its replicas.
+//! 1. A *border* is chosen: the first slot or key of the new shard. For a shard that is too large, the last measurement has
+//!    one (`replica/size.rs`), and for a split by load the sample of requests (`replica/load_sample.rs`). Any other request
+//!    names it, or else the shard is measured now, so that about half of the data is on either side.
+//! 2. The controller (the shard that manages the cluster) allocates ids for the new shard and its replicas.
 //! 3. The leader proposes the split, which `split` applies.
+//!
+//! The leader keeps its progress through these steps in memory, as a `Plan`.
 //!
 //! Codes such as C1 name rules in `docs/internals/rules.md`.
 
@@ -31,7 +33,8 @@ use crate::time::Times;
 /// Milliseconds that an automatic split may take from the moment its border is known. After that it is abandoned.
 const OWN_TIMEOUT_MS: u32 = 30_000;
 
-/// Takes a request to split a shard that this store leads.
+/// Takes a request to split a shard that this store leads. With a border and ids it proposes the split. Without ids it
+/// begins a plan, which calls this again once it has both.
 pub(crate) fn request_split(
     host: &mut Host,
     shards: &mut Shards,
@@ -44,8 +47,8 @@ pub(crate) fn request_split(
     let refusal = match (border, ids) {
         (Some(border), Some(ids)) => {
             match split_at(host, shards, replica_index, border, ids, &write.waiter) {
-                // The split queues like a write to all slots (C1), and also until the model's earlier messages are
-                // delivered (E12).
+                // Like a write to all slots, the split waits for the locks of cross-shard transactions (C1). It also waits
+                // until the shard's earlier pub/sub messages are delivered (E12).
                 Ok(split)
                     if shards[replica_index].pending().may_have_locks
                         || host.model_status.awaits_deliveries
@@ -128,6 +131,7 @@ fn split_at(
         border: border.clone(),
         child: ids.child,
         replicas: sorted.into_iter().zip(stores).collect(),
+        // Nobody waits for a split that the store has begun by itself. The scheduler may merge such shards again.
         is_automatic: matches!(waiter, Waiter::None),
         epoch: descriptor.epoch,
     };

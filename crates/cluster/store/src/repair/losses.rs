@@ -13,6 +13,10 @@
 //! all if the other one is lost or damaged before they are rebuilt. If the engine is lost while the logs' list is in
 //! doubt, no complete list is left, and the store does not open.
 //!
+//! A *quarantined* replica neither votes nor serves until it is rebuilt from its peers. Its *mark* is a record in the
+//! engine that says so, with the highest term in which it may have lost something. A *tombstone* records that a replica was
+//! removed. The *bootstrap replicas* are those with which the cluster began; a recreated engine has them again.
+//!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::RECOVERY_STRIDE;
@@ -122,7 +126,8 @@ pub(crate) fn mark_in_new_engine(first: &Descriptor, logs: &[&Recovered]) -> Opt
     // The lost engine may have had a rebuild mark. A replica that is being rebuilt casts no vote, and its log is
     // complete again only once it has an entry of the current term.
     let may_be_unfinished = state.vote.is_none() && last_term < state.term;
-    // A forced recovery changes the members only in the engine, so replaying the log would yield the wrong members.
+    // A forced recovery changes the members only in the engine, so replaying the log would yield the wrong members. Only
+    // such a recovery raises a term by the stride.
     let was_forced = state.term.0 >= RECOVERY_STRIDE;
     (may_be_unfinished || was_forced).then_some(state.term)
 }

@@ -1,8 +1,8 @@
 //! Rebuilds a quarantined replica from its peers, keeping its replica id (P3, docs/adr/0004).
 //!
-//! A log that is damaged below a synced offset may have lost acknowledged entries and votes. An engine that lost
-//! durable data has a gap that the log cannot fill. Such a replica could vote twice in a term, or help to elect a
-//! leader that lacks a committed entry. So it does not vote, campaign or acknowledge until that is safe again:
+//! A log that is damaged below a synced offset may have lost acknowledged entries and votes. An engine that lost durable
+//! data has a gap that the log cannot fill. Such a replica could vote twice in a term, or help to elect a leader that lacks
+//! a committed entry. So it is *quarantined*: it does not vote, campaign or acknowledge until that is safe again.
 //!
 //! 1. It asks every other voter for its term. Let `lost_term` be the highest, including its own. Whatever the replica
 //!    has forgotten can only matter in terms up to `lost_term`.
@@ -98,6 +98,7 @@ pub(crate) fn at_open(is_damaged: bool, mark: Option<Term>, term: Term) -> (Stag
 
 /// The voters of a shard, by the newest membership that a quarantined replica knows.
 struct Voters {
+    /// The version of that membership. It rises with each change of members.
     conf_ver: u64,
     /// A quorum is a majority of each of these sets. Empty if the replica knows no membership.
     sets: Vec<Vec<ReplicaAt>>,

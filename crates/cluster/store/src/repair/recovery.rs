@@ -2,8 +2,9 @@
 //! is the only operation that can lose acknowledged writes. It runs only when an operator has ordered it, through a
 //! command in the controller's log.
 //!
-//! A replica without a leader reports its log position to the controller's leader, as a [`Survivor`]. The controller
-//! picks one survivor and sends it a [`Recovery`]. That replica then takes three steps:
+//! The *controller* is the shard that manages the cluster. A shard's *epoch* counts the changes of its members (`conf_ver`)
+//! and of its range (`version`). A replica without a leader reports its log position to the controller's leader, as a
+//! [`Survivor`]. The controller picks one survivor and sends it a [`Recovery`]. That replica then takes three steps:
 //!
 //! 1. It commits and applies everything that any survivor knows to be committed, still under the old configuration.
 //! 2. It writes, in one engine batch, a configuration with itself as the only member, and a *mark* (`Forced`). The
@@ -137,7 +138,8 @@ pub(crate) fn survivors(host: &Host, shards: &Shards, times: Times) -> Vec<Survi
 /// Takes the next step of a recovery. The controller repeats the instruction until it is done. Either the local replica
 /// becomes the only member, or, if no replica survived, the shard restarts empty.
 ///
-/// `dedicated` holds the databases that the controller knows to have moved to dedicated shards.
+/// `dedicated` holds those of Redis's databases 1 to 15 that the controller knows to have moved to shards of their own. The
+/// survivor may have missed such a move, and must then give the database up.
 pub(crate) fn recover(
     host: &mut Host,
     shards: &mut Shards,
@@ -263,7 +265,8 @@ fn force(
         replica.raft.commit()
     );
     let changes = forcing_batch(&mut descriptor, forced, given_up);
-    // A merge may later give the shard the rest of its span back, and must not find these rows there (F4).
+    // The shard may have lost the end of its range, by a split that this replica has missed. Those rows are deleted,
+    // because a merge may later give it that part back, and must not find them there (F4).
     let before = replica.descriptor();
     let trimmed = Descriptor {
         span: before.span.starting_at(descriptor.span.end()),

@@ -1,7 +1,9 @@
-//! Forced recovery on the files of a stopped store. It is needed when the controller itself has lost its majority, and
-//! so cannot order the online recovery of `recovery` (docs/adr/0006).
+//! Forced recovery on the files of a stopped store. It lets a shard that has lost its majority for good continue with one
+//! replica, which may lose acknowledged writes. It is needed when the controller (the shard that manages the cluster) has
+//! itself lost its majority, and so cannot order the online recovery of `recovery` (docs/adr/0006).
 //!
-//! Only the engine is changed, in one batch. The next start finds the recovery mark there; the log needs no change.
+//! Only the engine is changed, in one batch. The next start finds the recovery mark (`Forced`) there, which has the term
+//! above which the replica campaigns; the log needs no change.
 
 use quorate_proto::{Epoch, RECOVERY_STRIDE, Recovery, UnsplittableSet};
 use quorate_raft::{Entry, Index, Payload, ReplicaId, Term};
@@ -21,7 +23,7 @@ pub struct Standing {
     pub replica: ReplicaId,
     /// The voters, as far as it has applied.
     pub voters: Vec<(ReplicaId, StoreId)>,
-    /// The shard's epoch, as far as it has applied.
+    /// The shard's epoch (the counts of its changes of members and of range), as far as it has applied.
     pub epoch: Epoch,
     /// Its term.
     pub term: Term,
@@ -134,6 +136,7 @@ pub fn force(
         .ok_or("it is missing from the state engine")?;
     let descriptor = &state.descriptor;
     let all = || others.iter().chain([&standing]);
+    // The stride is more than the lost replicas can have added unseen.
     let most = |of: &dyn Fn(&Standing) -> u64| all().map(of).max().unwrap_or_default() + RECOVERY_STRIDE;
     let recovery = Recovery {
         shard: report.shard,
@@ -160,7 +163,8 @@ pub fn force(
     Ok(forcing_batch(&mut descriptor, forced, given_up))
 }
 
-/// The unsplittable key spaces that have a dedicated shard among these replicas.
+/// The key spaces that are never divided, such as Redis's databases 1 to 15, and have a shard of their own among these
+/// replicas.
 pub fn own_shards<'a>(reports: impl Iterator<Item = &'a ShardReport>) -> UnsplittableSet {
     let unsplittables = reports.filter_map(|report| report.state.as_ref()?.descriptor.span.as_unsplittable());
     unsplittables.fold(UnsplittableSet::NONE, UnsplittableSet::with)

@@ -12,6 +12,7 @@ use crate::model::Models;
 pub(super) struct Chunk {
     /// The chunk begins after this key; `None` for the first chunk.
     pub(super) after: Option<Bytes>,
+    /// The encoded key-value pairs. Their keys lack the shard's prefix in the engine, which differs at the receiver.
     pub(super) pairs: Bytes,
     pub(super) crc: u32,
     /// The key after which the next chunk begins; `None` for the last chunk.

@@ -1,5 +1,6 @@
-//! An in-memory copy of the few rows that are needed to install a snapshot. By then the engine may have flushed the
-//! staged rows, and the reactor must not wait for the disk (J5).
+//! An in-memory copy of the few rows that are needed to install a snapshot. The received rows are *staged* in the engine,
+//! under a new key prefix (*space*). By the installation it may have flushed them, and the event loop must not wait for the
+//! disk (J5).
 //!
 //! Codes such as J5 name rules in `docs/internals/rules.md`.
 
@@ -14,8 +15,9 @@ use quorate_storage::engine::{EngineError, Pair, Pairs, View};
 use crate::model::Models;
 use crate::model::rsm::CONTROLLER;
 
-/// For a data shard, two rows: the exactly-once session totals and the key spaces that have moved away. For the
-/// controller, all rows, since it keeps its state in memory anyway.
+/// For a data shard, two rows: the totals of its exactly-once sessions, and the list of the databases that have moved to
+/// shards of their own. For the controller (the shard that manages the cluster), all rows, since it keeps its state in
+/// memory anyway.
 #[derive(Default)]
 pub(crate) struct Excerpt(BTreeMap<Bytes, Bytes>);
 

@@ -97,7 +97,7 @@ impl Pace {
             || is_raised(latency_us, self.usual_latency_us);
         let rate = if !period.was_sending {
             self.usual_latency_us = (3 * self.usual_latency_us + latency_us) / 4;
-            // The next move often follows within seconds.
+            // The rate falls only slowly while nothing is sent, since the next snapshot often follows within seconds.
             rate - rate / 16
         } else if is_congested {
             rate / 2

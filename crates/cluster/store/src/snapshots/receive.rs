@@ -7,6 +7,9 @@
 //! switches the shard to the new space. When that batch is durable the log is reset, and only then is the snapshot
 //! acknowledged to the leader.
 //!
+//! A shard's *span* is its range of slots or keys. The *registry* lists the spans of all replicas of this store, which must
+//! not overlap. An acknowledgement names the next chunk, or with `None` ends the transfer.
+//!
 //! Codes such as P5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
@@ -218,6 +221,7 @@ impl Snapshots {
         };
         let replica = &mut shards[replica_index];
         let (old, span) = (replica.descriptor().spaces(), replica.descriptor().span.clone());
+        // The replica may have been copying one of Redis's databases for a shard of its own. That copy is replaced too.
         let old_copy = staged_by(host.models, old.sessions, &span, replica.descriptor().given_away);
         let sessions = sessions::totals(&staged.excerpt, staged.space)?;
         let given_away = host.models.redis.given_away(&staged.excerpt, staged.space)?;
@@ -233,6 +237,7 @@ impl Snapshots {
         host.drop_data(batch, shard, old_copy);
         shards.refresh();
         host.routes_changed();
+        // The snapshot has skipped the entries of these writes, so this replica never learns their outcomes.
         for waiter in skipped {
             host.answer(waiter, Outcome::Unknown(UnknownReason::Snapshot));
         }

@@ -3,6 +3,9 @@
 //! The sender, chosen in `source`, takes a consistent view of the engine when it begins. After a lost chunk or a broken
 //! connection it resumes from the last acknowledgement: the view does not change, so the same chunks are produced
 //! again. It starts over if the receiver has restarted and lost the staged chunks, or if the leader changes.
+//!
+//! A follower may send a snapshot on behalf of its leader, which is then the *requester*. Transfers are keyed by the shard
+//! and the receiving replica.
 
 use bytes::Bytes;
 use quorate_member::Chunks;
@@ -172,6 +175,7 @@ impl Snapshots {
         Ok(())
     }
 
+    /// Takes the receiver's acknowledgement. It names the next chunk that it expects; without one the transfer ends.
     pub(crate) fn ack(
         &mut self,
         host: &mut Host,
@@ -214,6 +218,8 @@ impl Snapshots {
         }
     }
 
+    /// Ends a transfer, and reports whether it has succeeded: to the requester if there is one, and otherwise to the Raft
+    /// core.
     fn end_sending(&mut self, host: &mut Host, shards: &mut Shards, key: (ShardId, ReplicaId), ok: bool) {
         let requester = self.sending.remove(&key).and_then(|sending| sending.requester);
         if let Some(requester) = requester {
@@ -289,6 +295,7 @@ impl Snapshots {
     /// Adapts the rate limit, and returns it in bytes per second.
     fn adapt_rate(&mut self, host: &Host, shards: &Shards) -> u64 {
         let is_receiver = |store| self.sending.values().any(|sending| sending.to == store);
+        // A store `compares` its disk with its peers' while that is not healthy.
         let has_troubled_disk = host.engine.is_behind()
             || host.health.disk().compares()
             || (host.health.peer_disks()).any(|(store, report)| report.compares() && is_receiver(store));
@@ -308,6 +315,7 @@ impl Snapshots {
 
     /// Refills the rate limiter, ends snapshots that are complete or stalled, and retransmits lost chunks.
     pub(super) fn sending_tick(&mut self, host: &mut Host, shards: &mut Shards) -> Result<(), StoreError> {
+        // The rate limit is the store's, so the workers (threads) that are sending share it.
         let senders = 1 + host
             .team
             .others()

@@ -33,6 +33,7 @@ pub(super) const REPORT_TICKS: u64 = 4;
 /// Ticks that a follower waits until it has applied enough for the snapshot and is connected to the receiver.
 const CATCH_UP_TICKS: u64 = 10;
 
+/// Whether this follower can send a requested snapshot. `to` is the receiver's store.
 enum Readiness {
     Ready { replica_index: usize, to: StoreId },
     NotYet,
@@ -305,7 +306,8 @@ impl Snapshots {
     }
 }
 
-/// The place of the leader of `term` and the store of the receiver, if that leader is here and waits for the snapshot.
+/// The index in `shards` of the leader of `term`, and the store of the receiver, if that leader is here and waits for the
+/// snapshot.
 fn needed(shards: &Shards, (shard, peer): Receiver, term: Term) -> Option<(usize, StoreId)> {
     let replica_index = shards.find(shard)?;
     let replica = &shards[replica_index];

@@ -28,6 +28,7 @@ pub(crate) struct Snapshots {
     pub(super) queued: BTreeMap<StoreId, VecDeque<(Receiver, Term)>>,
     /// Requests of leaders elsewhere that wait until this store has applied enough.
     pub(super) waiting: BTreeMap<Receiver, Waiting>,
+    /// The id of the last transfer that was begun or requested here.
     pub(super) last_id: u64,
     /// The rate limiter's tokens: bytes that may be sent before the next tick. Negative after an oversized chunk.
     pub(super) allowance: i64,
@@ -72,10 +73,14 @@ impl Snapshots {
 pub(super) struct Receiving {
     pub(super) id: u64,
     pub(super) from: ReplicaId,
+    /// The unused key prefix under which its rows are written, until the shard switches to it.
     pub(super) space: Space,
     pub(super) header: SnapshotHeader,
+    /// The number of the chunk that is expected next, counted from 0.
     pub(super) next_seq: u32,
+    /// Whether the last chunk is staged.
     pub(super) complete: bool,
+    /// The rows that the installation reads, kept in memory.
     pub(super) excerpt: Excerpt,
     pub(super) last_chunk_tick: u64,
 }
@@ -94,6 +99,7 @@ pub(super) struct Sending {
     pub(super) from: ReplicaId,
     /// The leader that has requested it; `None` if this store leads.
     pub(super) requester: Option<Requester>,
+    /// The engine's snapshot from which the chunks are read, and the shard's key prefixes in it.
     pub(super) view: Snapshot,
     pub(super) spaces: Spaces,
     pub(super) header: SnapshotHeader,
@@ -124,6 +130,7 @@ pub(super) struct Delegated {
     pub(super) store: StoreId,
     pub(super) to: StoreId,
     pub(super) request: SnapshotRequest,
+    /// The tick of the follower's last report, or else of the request.
     pub(super) heard_at: u64,
     /// Whether the receiver has all chunks. It still has to install them.
     pub(super) is_delivered: bool,
@@ -146,5 +153,6 @@ pub(super) struct Requester {
 /// A request that waits until this follower has applied enough.
 pub(super) struct Waiting {
     pub(super) requester: Requester,
+    /// The tick in which the request arrived.
     pub(super) since: u64,
 }
