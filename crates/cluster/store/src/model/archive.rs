@@ -1,4 +1,5 @@
-//! Serves an archiver: the applied entries of a shard, and its whole state as a base for them (Y5).
+//! Serves an *archiver*, a client that copies the cluster's logs for restores to a point in time. It reads the applied
+//! entries of a shard, and its whole state as a *base* on which they can be replayed (Y5).
 //!
 //! Both are read like any linearizable read. So an answer has every entry that any replica had applied when the request
 //! arrived. Only a read that names a store is not: its entries are committed too, but later ones may be missing.
@@ -41,7 +42,7 @@ pub(super) fn serve(models: Models, context: &Context<'_>, query: ArchiveQuery) 
         }
         // These need no replica, so the store answers them before they reach one.
         ArchiveQuery::KeptLog { .. } | ArchiveQuery::EndedLog { .. } => Served::answer(Answer::Nil),
-        // A base does not record that its shard is frozen, and a replay would execute the entries that follow.
+        // A base does not record that its shard is frozen for a merge, and a replay would execute the entries that follow.
         ArchiveQuery::Base(BackupStep::Open) if context.shard.descriptor.frozen().is_some() => {
             Served::answer(Answer::Error(CommandError::MergeUnderWay))
         }

@@ -28,21 +28,26 @@ const IDLE_US_MAX: u64 = 60_000_000;
 /// The views that are open.
 pub(crate) struct BackupViews {
     store: StoreId,
+    /// The number that the next view gets.
     next: i64,
     open: BTreeMap<i64, Opened>,
 }
 
 struct Opened {
     snapshot: Snapshot,
+    /// What it shows: the shard, its range and its applied index.
     moment: Moment,
     /// Only background jobs take this lock.
     pages: Shared<Pages>,
+    /// When it was opened or last used.
     asked_us: u64,
-    /// Whether a cross-shard batch opened the view and no client has used it yet. The batch may have been aborted.
+    /// Whether a cross-shard transaction opened the view and no client has used it yet. The transaction may have been
+    /// aborted, so such a view may be closed to make room.
     is_unclaimed: bool,
 }
 
 struct Pages {
+    /// How many pages were read, which is the number of the next.
     read: u64,
     /// Where the last page that was read begins, and where the next one does.
     last: Option<PageStart>,
@@ -129,7 +134,8 @@ impl BackupViews {
         Ok(number)
     }
 
-    /// Opens a view, and answers as a backup tool expects.
+    /// Opens a view, and answers as a backup tool expects. `given_away` lists the databases that have moved from this shard
+    /// to shards of their own.
     pub(crate) fn open(
         &mut self,
         engine: &dyn Engine,
@@ -187,7 +193,8 @@ impl BackupViews {
 }
 
 impl Pages {
-    /// The next page, or the last one again, whose answer may have been lost.
+    /// The next page, or the last one again, whose answer may have been lost. OK after the end, and nil for any other
+    /// number.
     fn page(&mut self, view: &dyn View, span: &Span, number: u64) -> Result<Answer, EngineError> {
         if number == self.read {
             self.last = self.next.take();

@@ -1,5 +1,8 @@
 //! The state that the store passes to a data model when it serves a request or takes an event.
 //!
+//! A *data model* is the code that gives requests and rows their meaning, such as Redis's commands. A shard's *span* is its
+//! range of slots or keys. A backup's *view* is a snapshot of the engine that stays open between its requests.
+//!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 
 use std::any::Any;
@@ -30,10 +33,11 @@ pub struct ShardState<'a> {
     pub raft: &'a Member<PendingRead>,
     /// The number of entries made in this iteration of the event loop and not yet proposed to Raft.
     pub(crate) unproposed: usize,
-    /// The highest timestamp that a proposal has had (T1).
+    /// The highest wall-clock time that a proposal has had (T1).
     pub stamp_ms: u64,
     /// When the log last made progress (O5).
     pub progress_us: u64,
+    /// Whether the replica has lost durable state, and is catching up from its peers.
     pub(crate) is_being_rebuilt: bool,
 }
 

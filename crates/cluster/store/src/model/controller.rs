@@ -1,4 +1,7 @@
 //! The model of shard 0: passes the controller's commands and queries to its state machine.
+//!
+//! The *controller* manages the cluster: it knows the stores, decides where replicas go, and hands out ids and timestamps.
+//! A *group* is a set of stores to which shards are assigned.
 
 use quorate_proto::{ControlCommand, ControlQuery, Op, Outcome, Query};
 
@@ -14,6 +17,7 @@ fn leadership(shard: &ShardState<'_>, times: Times) -> Option<Leadership> {
     })
 }
 
+/// Decides whether the leader proposes a command. The state machine may first add to it what only a leader knows.
 pub(super) fn admit(
     machine: &mut dyn StateMachine,
     shard: &ShardState<'_>,
@@ -81,6 +85,7 @@ pub(super) fn serve(
     };
     match response {
         Response::Answer(answer) => Served::Done(Outcome::Done(answer)),
+        // The machine needs a command applied first, for example to reserve timestamps. The read is then served again.
         Response::After(command) => {
             let op = Op::Control(Box::new(command));
             Served::After(shard.last_taken().next(), Some(Box::new(op)))

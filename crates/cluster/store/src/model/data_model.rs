@@ -1,4 +1,7 @@
 //! [`DataModel`]: what the requests and rows of a key space mean.
+//!
+//! An *ordered key space* has sorted keys, as in TiKV or etcd, and each of its shards has a range of them, its *span*. A
+//! *row* is a key-value pair in the storage engine.
 
 use bytes::Bytes;
 use quorate_model_common::layout::{ORDERED, prefix_of};

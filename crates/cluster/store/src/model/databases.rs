@@ -1,8 +1,10 @@
 //! The store's part in giving a database a dedicated shard.
 //!
-//! These key spaces start out in the *home shard*, which has [`Unsplittable::HOME_SLOT`]. A split can give one of them a shard
-//! of its own while it is empty, or once the model has staged a copy of its rows for that shard. The home shard records
-//! which ones it has given away.
+//! Redis's databases 1 to 15 are never divided by slots, so the code calls each an *unsplittable key space*. They start out
+//! in the *home shard*, which has [`Unsplittable::HOME_SLOT`]. A split can give one of them a shard of its own while it is
+//! empty, or once the model has staged a copy of its rows for that shard. The home shard records which ones it has *given
+//! away*. A split names such a database by a pseudo-slot. A *space* is a key prefix in the engine; the one for a staged
+//! copy is derived from that of the shard's session table.
 
 use quorate_model_common::layout::staging_space;
 use quorate_model_common::{Space, Txn};
@@ -67,8 +69,9 @@ pub(crate) struct GivenUp {
     pub(crate) rows: WriteBatch,
 }
 
-/// Makes up for the moves that a shard has missed. Requests for such a key space go to its own shard, so a key that this shard
-/// put into it could never be read. Keys that it still has here are outdated.
+/// Makes up for the moves that a shard has missed, when it is recovered by force from a replica that lagged. Requests for
+/// such a key space go to its own shard, so a key that this shard put into it could never be read. Keys that it still has
+/// here are outdated.
 pub(crate) fn give_up(
     models: Models,
     view: &dyn View,

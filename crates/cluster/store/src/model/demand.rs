@@ -1,5 +1,8 @@
 //! Describes a request as a `Demand`, from which admission control estimates its cost (`pending/cost.rs`). A demand has a
 //! *kind*, a hash that similar requests share, so that their measured costs can be reused, and a first guess at the work.
+//!
+//! Work is counted in *rows*, the engine's key-value pairs. A request has Redis's `commands`, or a `call` on ordered keys,
+//! or is an operation that is already parsed, such as a SET.
 
 use std::hash::{Hash as _, Hasher};
 use std::mem::discriminant;

@@ -1,5 +1,7 @@
 //! Chooses who checks a write or serves a read at a shard's leader: the controller's state machine, the code that serves
 //! the archiver, or otherwise the shard's data model, which gives commands their meaning.
+//!
+//! The *controller* is shard 0, which manages the cluster. The *archiver* is a client that copies the shards' logs.
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{Op, Query};

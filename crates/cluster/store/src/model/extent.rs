@@ -16,7 +16,7 @@ const KEYS_MAX: usize = 64;
 pub(crate) struct Extent {
     pub(crate) first: Address,
     pub(crate) last: Address,
-    /// The number of the database that the request belongs to, if any.
+    /// The request's database if that is one of Redis's 1 to 15, which a split can move out as a whole.
     pub(crate) database: Option<u8>,
 }
 

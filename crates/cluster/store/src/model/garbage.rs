@@ -1,5 +1,7 @@
 //! [`Garbage`]: describes a set of rows (key-value pairs) in the storage engine, such as those of a flushed or removed
 //! shard, so that they can be deleted in steps. Despite the name, it also describes rows that are to be copied.
+//!
+//! An *address* is a slot or a key, and a *span* a shard's range of them.
 
 use bytes::Bytes;
 use quorate_model_common::Space;

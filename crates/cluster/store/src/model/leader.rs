@@ -77,7 +77,8 @@ pub enum LeaderAction {
     Retry(LeaderRequest),
     /// Sends a request.
     Ask(OwnRequest),
-    /// Forbids the scheduler to merge the shard with the one before it. This takes effect in the log, before the next write.
+    /// Forbids the cluster's scheduler to merge the shard with the one before it. This takes effect in the log, before the
+    /// next write.
     KeepStart,
     /// Allows that merge.
     ReleaseStart,

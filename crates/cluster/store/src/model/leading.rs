@@ -256,6 +256,7 @@ fn state_of<'a>(io: &'a mut dyn Io, shard: &ShardState<'a>) -> LeaderState<'a> {
         span: &shard.descriptor.span,
         applied: shard.applied.index,
         last_taken: shard.last_taken(),
+        // Each forced recovery raises the term by this stride, which elections alone do not reach.
         recoveries: shard.raft.term().0 / RECOVERY_STRIDE,
         cluster_version: io.cluster_version(),
         election_timeout_us: io.options().election_timeout_us(),
@@ -263,6 +264,7 @@ fn state_of<'a>(io: &'a mut dyn Io, shard: &ShardState<'a>) -> LeaderState<'a> {
     }
 }
 
+/// The write that allows or forbids a merge of the shard with the one before it.
 fn change_start(shard: &ShardState<'_>, step: MergeStep) -> Released {
     let write = QueuedWrite::new(shard.descriptor, Op::Merge(step), None, NewWrite::own(), 0);
     Released::Write(write)

@@ -1,4 +1,6 @@
 //! Measures how many bytes a shard has and where they lie, from the engine's samples of its ranges.
+//!
+//! An *address* is a slot or a key. A *border* is the address at which a split would begin the new shard.
 
 use std::collections::BTreeMap;
 

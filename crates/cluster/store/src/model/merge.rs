@@ -4,6 +4,8 @@
 //! `row_copy` must first bring the data of one into the other's space. Each store decides that for itself, since spaces
 //! are local to it.
 //!
+//! A shard has a second space for its table of exactly-once sessions, and its *descriptor* names both.
+//!
 //! The rules are listed in `docs/internals/rules.md`.
 
 use quorate_model_common::{Txn, sessions};

@@ -1,5 +1,8 @@
 //! [`RedisModel`]: what the store asks of the model of the hash slots, beyond what it asks of any model.
 //!
+//! A *row* is a key-value pair in the engine, and a *space* a key prefix there. A shard has one for its data, and one for
+//! its exactly-once sessions.
+//!
 //! Codes such as I7 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::{Space, Spaces, Txn};
@@ -23,7 +26,9 @@ use crate::records::descriptor::Descriptor;
 ///
 /// - A request may have *commands* that travel as their words, which only the model can read.
 /// - A request may have keys in several shards. It then runs at a *coordinator*, by two-phase commit.
-/// - The shard of [`Unsplittable::HOME_SLOT`] also holds the databases 1 to 15, until a split gives one a dedicated shard.
+/// - The shard of [`Unsplittable::HOME_SLOT`] also holds the databases 1 to 15, until a split gives one a *dedicated* shard
+///   of its own. The former is the *home shard*, which has then *given* the database *away*. Such a database is never
+///   divided, so it is called an *unsplittable key space*.
 ///
 /// Every node must give the same answers, since it may route a request that another one runs.
 #[allow(clippy::missing_errors_doc, reason = "those of `Model`")]

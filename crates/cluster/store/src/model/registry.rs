@@ -1,6 +1,8 @@
 //! [`Models`]: the table of data models, which give requests and rows their meaning: Redis's for the hash slots, and one for
 //! each ordered key space. It finds a shard's model, and answers questions about a request that depend on the model.
 //!
+//! A request for an ordered key space has a `call`. One for Redis has `commands`, unless it is already parsed, as a SET is.
+//!
 //! Codes such as S4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_common::sessions;
@@ -27,7 +29,7 @@ impl Models {
         span.key_space().map_or(self.redis, self.ordered)
     }
 
-    /// Whether a full store accepts this write (H1).
+    /// Whether a store whose disk is full accepts this write (H1).
     pub(crate) fn frees_space(self, op: &Op) -> bool {
         properties::frees_space(op, |commands| self.redis.frees_space(commands))
     }

@@ -27,7 +27,7 @@ pub(crate) struct RowCopy {
     from: Spaces,
     span: Span,
     to: Space,
-    /// The shard's rows.
+    /// The ranges that have the shard's rows. `Garbage` only describes a set of rows; these are not deleted.
     rows: Vec<Garbage>,
     /// What is left of their ranges, the next one last.
     rest: Vec<Range>,
@@ -97,6 +97,7 @@ impl RowCopy {
         changed: &mut BTreeSet<Bytes>,
         rows_max: usize,
     ) -> Result<WriteBatch, EngineError> {
+        // A row's key is its kind (one byte), its space, and the rest. Only the space changes.
         let moved = |row: &Bytes| Bytes::from([&prefix_of(row[0], self.to), &row[HEADER_BYTES..]].concat());
         let (mut changes, mut bytes) = (Vec::new(), 0);
         while bytes < STEP_BYTES

@@ -1,8 +1,9 @@
-//! The interface to the controller's replicated state machine, which shard 0 runs.
+//! The interface to the replicated state machine of the *controller*, which shard 0 runs. It manages the cluster: stores
+//! report to its leader in heartbeats, and get orders in the answers, such as to move a replica.
 //!
-//! A machine keeps its state both in memory and as rows. The rows are stored in the shard's part of the engine, under
-//! their own kind . So they are written atomically with the applied index and included in snapshots and
-//! digests, without the machine knowing of any of these.
+//! A machine keeps its state both in memory and as rows. The rows are stored in the shard's part of the engine, under a key
+//! prefix of their own. So they are written atomically with the applied index and included in snapshots and digests,
+//! without the machine knowing of any of these.
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 
@@ -69,10 +70,9 @@ pub trait StateMachine: Send {
     /// [`StateMachine::apply`] cannot, since that is not replicated. If it refuses, the refusal is the command's
     /// answer, and nothing is proposed.
     ///
-    /// `leadership` is `None` while the leader has not applied everything that earlier leaders proposed. Commands that
-    /// change groups, or what stores are used for, are checked one at a time, each after those before it are applied.
-    /// Other commands may be overtaken by a change between check and application. So `apply` must itself refuse
-    /// whatever must never happen.
+    /// `leadership` is `None` if the replica may not act as the leader. Commands that change groups, or what stores are
+    /// used for, are checked one at a time, each after those before it are applied. Other commands may be overtaken by a
+    /// change between check and application. So `apply` must itself refuse whatever must never happen.
     ///
     /// # Errors
     ///

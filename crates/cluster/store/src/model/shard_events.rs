@@ -1,5 +1,8 @@
 //! The events that the store gives to a [`ShardModel`](super::ShardModel), and what it gets back.
 //!
+//! A *model* is the code that gives a shard's requests and rows their meaning. At the leader it may *intercept* a request
+//! and *keep* it, for example while its key is locked, and *release* it later.
+//!
 //! Codes such as R8 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Op, Outcome, Unsplittable};
@@ -39,7 +42,8 @@ pub enum ShardEvent {
         /// The monotonic clock.
         now_us: u64,
     },
-    /// The model is to copy a key space for a dedicated shard, and to say in its [`Condition`] when that is done.
+    /// The model is to copy one of Redis's databases 1 to 15 for a shard of its own, and to say in its [`Condition`] when
+    /// that is done.
     Move {
         /// The key space.
         moved: Unsplittable,

@@ -1,5 +1,9 @@
 //! [`ShardModel`]: what a data model keeps in memory at one replica, and how the store calls it.
 //!
+//! A *data model* is the code that gives a shard's requests and *rows* (the engine's key-value pairs) their meaning. A
+//! *job* is work on another thread, for what is long or needs the disk. A *run* is a series of entries that are executed
+//! together.
+//!
 //! Codes such as R8 name rules in `docs/internals/rules.md`.
 
 use std::any::Any;
@@ -123,7 +127,8 @@ pub trait ShardModel: Any + Send {
         op
     }
 
-    /// Takes the place of [`propose`](Self::propose) for a blind write that goes into the log at `index`.
+    /// Takes the place of [`propose`](Self::propose) for a *blind write* (a plain SET, which reads nothing) that goes into
+    /// the log at `index`.
     fn blind_write_proposed(&mut self, _slot: u16, _key: &[u8], _index: Index, _applied: Index) {}
 
     /// Whether the model must keep a read. `in_order` says that the read must not overtake earlier requests.
@@ -226,7 +231,8 @@ pub trait ShardModel: Any + Send {
         Vec::new()
     }
 
-    /// The steady time of the leader's next background work; `None` while it has some, or does not know (Z4).
+    /// The time of the leader's next background work, by the wall clock without its sudden jumps ahead; `None` while it has
+    /// some, or does not know (Z4).
     fn next_work_ms(&self, _shard: &ShardState<'_>) -> Option<u64> {
         Some(u64::MAX)
     }

@@ -1,5 +1,10 @@
 //! Finds the rows to delete after a shard was flushed or removed, for every kind of row that the store or a model writes.
 //!
+//! A *row* is a key-value pair in the engine. Its key begins with its *kind* (one byte) and a *space*, a number that the
+//! store gives out. A shard has one space for its data, which it may share with its neighbors after a split, and one for
+//! its exactly-once sessions. While one of Redis's databases moves to a shard of its own, its copy is *staged* in a further
+//! space.
+//!
 //! Codes such as I5 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
@@ -68,6 +73,7 @@ pub(crate) fn staged_by(
     given_away: UnsplittableSet,
 ) -> Vec<Garbage> {
     let spaces = staging_spaces(sessions, span, given_away);
+    // Consecutive spaces are covered by one range for each kind.
     let neighbors = spaces.chunk_by(|one, next| one.0 + 1 == next.0);
     let ranges = |spaces: &[Space]| {
         let (first, last) = (spaces[0], spaces[spaces.len() - 1]);

@@ -1,5 +1,8 @@
 //! The results that a data model returns to the store, which say what the store must do next.
 //!
+//! A *data model* is the code that gives requests and rows their meaning. At a leader it may *keep* a request, for example
+//! while its key is locked, and *release* it later. The *reactor* is the event loop's thread, and a *job* runs on another.
+//!
 //! Codes such as R10 name rules in `docs/internals/rules.md`.
 
 use std::any::Any;

@@ -1,8 +1,8 @@
 //! Estimates what a request will cost its shard, and learns from what requests of its kind have cost.
 //!
-//! Cost is counted in *rows*, as in the reactor's budgets: a row is about a microsecond of work. A model describes a
-//! request as a [`Demand`]. Estimates decide only when a request is admitted, never what it does, so they need not agree
-//! between replicas.
+//! Cost is counted in *rows* (key-value pairs of the engine), as in the event loop's budgets: a row is about a microsecond
+//! of work. A data model describes a request as a [`Demand`]. Estimates decide only when a request is admitted, never what
+//! it does, so they need not agree between replicas.
 
 /// This many bytes take about as long to send, log and store as a row takes to read.
 const WRITTEN_BYTES_PER_ROW: usize = 64;
@@ -28,6 +28,7 @@ pub struct Demand {
     pub guessed_rows: u64,
     /// The least work to expect, for a kind that may turn costly without any sign.
     pub rows_min: u64,
+    /// The request's size, which adds to its cost.
     pub(crate) bytes: usize,
 }
 

@@ -41,7 +41,8 @@ impl Deadline {
         }
     }
 
-    /// The deadline of a forwarded request that has `left_ms`.
+    /// The deadline of a forwarded request that has `left_ms`. `sender` has the timeout and the limit by which it is
+    /// renewed.
     #[inline]
     pub(crate) fn of_forwarded(now_us: u64, left_ms: u32, sender: Option<Sender>) -> Self {
         Self {

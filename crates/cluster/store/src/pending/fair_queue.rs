@@ -39,6 +39,7 @@ pub struct Backlog {
 /// A waiting client, after the virtual time at which its first item would end.
 pub(crate) type Turn = (u64, Client);
 
+/// One client's items, and its place in virtual time.
 #[derive(Debug)]
 struct Flow<T> {
     items: VecDeque<T>,
@@ -57,6 +58,7 @@ pub(crate) struct FairQueue<T> {
     waiting: BTreeSet<Turn>,
     /// The flows without items, by `served`. The ideal server is still at work for them.
     idle: BTreeSet<(u64, Client)>,
+    /// The virtual time.
     now: u64,
     len: usize,
 }

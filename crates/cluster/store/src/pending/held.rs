@@ -15,7 +15,9 @@ use super::fair_queue::Client;
 /// The cost of what a shard's model keeps.
 #[derive(Debug, Default)]
 pub struct Held {
+    /// The cost of the requests that hold up every later write.
     ahead_rows: u64,
+    /// The cost of the other requests, by client.
     aside: BTreeMap<Client, Aside>,
 }
 

@@ -39,8 +39,8 @@ impl JobKind {
         (4 / workers).max(2)
     }
 
-    /// The kind of job for a read that could not finish on the reactor: it either exceeded the view's budget or needs
-    /// the disk.
+    /// The kind of job for a read that could not finish on the event loop's thread (the *reactor*): it either exceeded the
+    /// view's budget or needs the disk.
     pub fn after(view: &Budgeted<'_>) -> Self {
         if view.is_spent() {
             Self::Medium
@@ -55,11 +55,11 @@ impl JobKind {
 pub enum Wake {
     /// The owner polls for the result at each tick.
     Nobody,
-    /// The read at this place can go on.
+    /// The read at this place of the read queue can go on.
     Read(ReadPlace, JobKind),
     /// Chunks can be sent to this replica.
     Snapshot(ShardId, ReplicaId),
-    /// The shard's replica gets a turn.
+    /// The shard's replica runs in the next iteration of the event loop.
     Replica(ShardId),
     /// The shard's model is told at once.
     Model(ShardId),

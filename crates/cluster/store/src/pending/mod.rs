@@ -11,6 +11,7 @@
 //! | `cost`, `held` | what a request is expected to cost; the cost of admitted requests that are not in the log |
 //! | `read_budget` | how many rows one event-loop iteration may read |
 //! | `jobs` | work that another thread does, and its result |
+//! | `tasks` | work that needs a Lua interpreter |
 //! | `search` | the store's internal scans, which become jobs if they are slow |
 
 pub(crate) mod cost;

@@ -8,6 +8,7 @@ const LEAST_PART: u64 = 64;
 /// The rows that reads may still touch in this iteration of the event loop.
 #[derive(Debug)]
 pub struct ReadBudget {
+    /// The most for one read, and for all reads of a turn.
     read_rows: u64,
     turn_rows: u64,
     left: u64,

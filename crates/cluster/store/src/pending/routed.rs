@@ -40,7 +40,7 @@ impl OrderingQueueKey {
     }
 }
 
-/// A shard at one version, by the low bits of both numbers.
+/// A shard's id and version, which rises with each split or merge. Only the low 32 bits of each are kept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ShardVersion(u32, u32);
 
@@ -90,6 +90,7 @@ pub struct Routed {
     /// The shard and its version by which this attempt is routed, mixed with its database if that may have moved.
     /// The requests that an ordering queue has in flight all have the same. With `None` the request must be the only one.
     pub(crate) shard_version: Option<ShardVersion>,
+    /// How long its answer may be, if it is a read.
     pub(crate) room: AnswerLimit,
 }
 
@@ -164,6 +165,7 @@ pub struct Ticket {
     pub(crate) ordering_queue: OrderingQueueKey,
     /// The request's slot, unless that is the target of its ordering queue.
     pub(crate) slot: Option<u16>,
+    /// See [`Routed::order`].
     pub(crate) order: u64,
     /// Whether it is not a read.
     pub write: bool,

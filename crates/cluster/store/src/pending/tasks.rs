@@ -19,6 +19,7 @@ pub struct Task {
 /// Names the read that a task serves.
 #[derive(Debug)]
 pub struct ScriptTaskRead {
+    /// The read's position in the store's read queue.
     pub(crate) place: ReadPlace,
     /// Tells the task from an earlier one for the same read.
     is_cancelled: Arc<AtomicBool>,

@@ -51,7 +51,8 @@ pub enum Waiter {
     /// exactly-once session, a transaction with watched keys (which cannot be retried from its log entry), or a request to
     /// merge shards. See also [`Waiter::retrying`].
     Session(Box<Routed>),
-    /// Clients of this node whose blind writes are packed into one operation, in their order.
+    /// Clients of this node whose *blind writes* (plain SETs, which read nothing) are packed into one operation, in their
+    /// order.
     BlindWrites(Vec<Ticket>),
     /// A peer that forwarded a request.
     Peer {
@@ -233,12 +234,13 @@ pub struct QueuedWrite {
     pub write: NewWrite,
     /// When the write arrived at the leader.
     pub since_us: u64,
-    /// When it first yielded to blocked clients (W6).
+    /// When it was first set aside so that blocked clients (BLPOP and the like) are served first (W6).
     pub yields_since_us: Option<u64>,
     /// Whether earlier requests of the write's connection were in flight when it arrived.
     pub in_order: bool,
     /// The shard's version when the write arrived.
     pub version: u64,
     /// Whether the worker's model has yet to [complete](crate::redis_hooks::WorkerModel::complete) it.
+    /// A PUBLISH, for example, waits for the number of its receivers.
     pub is_incomplete: bool,
 }

@@ -38,7 +38,8 @@ pub(crate) fn is_relayed(message: &PeerMessage) -> bool {
         PeerMessage::Response(response) => {
             matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN)
         }
-        // A probe must not overtake the first worker's messages about subscribers and settings (E4).
+        // Pub/sub's probe confirms that a peer has all earlier news of subscribers and settings. The first worker sends
+        // those, so the probe must not overtake them (E4).
         message => message.is_model_barrier(),
     }
 }

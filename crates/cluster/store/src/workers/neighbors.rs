@@ -9,8 +9,11 @@ use crate::records::descriptor::Descriptor;
 /// A replica of another worker, as last reported by that worker.
 #[derive(Clone, Debug)]
 pub(crate) struct Neighbor {
+    /// The shard's range, members and epoch.
     pub(crate) descriptor: Descriptor,
+    /// The store that leads the shard; `None` if no leader is known.
     pub(crate) leader: Option<StoreId>,
+    /// Set while the shard has no reachable leader.
     pub(crate) outage: Option<Outage>,
 }
 
@@ -20,6 +23,6 @@ pub(crate) struct Change {
     pub(crate) shard: ShardId,
     /// The new state; `None` if the replica was removed.
     pub(crate) now: Option<Neighbor>,
-    /// What the replica, or its tombstone, would report to another store.
+    /// What the replica, or the record of its removal, would report to another store.
     pub(crate) info: Option<ShardInfo>,
 }

@@ -1,5 +1,8 @@
 //! The messages that the workers of a store send each other.
 //!
+//! A *worker* is one of a node's threads, with its own shards and clients. The first one also handles what concerns the
+//! whole store, such as connections to peers and heartbeats to the *controller*, the shard that manages the cluster.
+//!
 //! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
@@ -52,7 +55,7 @@ pub(crate) enum Note {
         link: u64,
         message: PeerMessage,
     },
-    /// A message that the first worker sends for the receiver still waits for a moving link.
+    /// A message that the first worker sends for the receiver is still queued for this peer, on a link that makes progress.
     StillSending(StoreId, Unsent),
     PeerUp {
         store: StoreId,
@@ -63,16 +66,21 @@ pub(crate) enum Note {
     PeerDown {
         store: StoreId,
     },
+    /// The sender's new status.
     Condition(Condition),
+    /// The sender's replicas that have changed, so that the receiver can route requests to them.
     Replicas(Arc<[Change]>),
     /// For the first worker's heartbeats.
     Report(Box<Report>),
     /// An order from the controller for one of the receiver's shards.
     Order(Box<Order>),
+    /// The controller's order to recover a shard by force, with the databases that have shards of their own.
     Recover(Box<Recovery>, UnsplittableSet),
+    /// A read for one of the receiver's replicas, which need not lead.
     FollowerRead(Box<FollowerRead>),
     /// The outcome of the follower read with this id; `None` if the leader has to serve it.
     FollowerAnswer(u64, Option<Outcome>),
+    /// A replica that a split has created for the receiver to start.
     NewReplica(Box<NewReplica>),
     /// For the worker of a merged shard: one of its two parts.
     Part(Box<Part>),
@@ -101,8 +109,11 @@ pub(crate) struct Condition {
     /// Whether the disk is full (H1). This field and the following ones are set only by the first worker.
     pub(crate) is_full: bool,
     pub(crate) disk: DiskReport,
+    /// How many replicas each shard should have. `None` until the controller has reported it.
     pub(crate) replicas: Option<u8>,
+    /// Whether an upgrade of the cluster's version waits for an operator.
     pub(crate) is_version_held: bool,
+    /// How recent the cluster's archive and last backup are.
     pub(crate) copies: quorate_proto::Copies,
 }
 
@@ -131,6 +142,7 @@ impl SyncTimes {
 pub(crate) struct Report {
     /// The worker's shards that may have changed since its last report.
     pub(crate) shards: Vec<ShardNews>,
+    /// The log positions of its replicas that have no leader, for a forced recovery.
     pub(crate) survivors: Vec<Survivor>,
     pub(crate) round_trips: Vec<RoundTrip>,
 }
@@ -151,6 +163,7 @@ pub(crate) type ShardNews = (ShardId, Option<(ShardSummary, ShardHeartbeat)>);
 pub(crate) struct ShardSummary {
     pub(crate) epoch: Epoch,
     pub(crate) term: Term,
+    /// The replicas that the leader cannot count on: unreachable, new or far behind.
     pub(crate) pending: Vec<ReplicaId>,
     /// The size, rounded so that only a change of about 3 % is reported.
     pub(crate) size: Option<u64>,
@@ -179,9 +192,11 @@ pub(crate) struct NewReplica {
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     pub(crate) descriptor: Descriptor,
+    /// Whether it was the leader.
     pub(crate) has_led: bool,
+    /// See [`NewReplica::inheritance`].
     pub(crate) inheritance: Vec<Opaque>,
-    /// The space that has a complete copy of its rows, and is claimed for that.
+    /// The key prefix of the other part, if that has a complete copy of its rows, and is claimed for that.
     pub(crate) copied_to: Option<Space>,
 }
 

@@ -5,6 +5,9 @@
 //! creates or removes a replica, or changes its span, holds the registry's lock while checking it, writing to the
 //! engine and updating it.
 //!
+//! A *span* is a shard's range of slots or keys, and a *descriptor* the engine's record of a replica. A replica is *frozen*
+//! from the log entry that begins its shard's merge.
+//!
 //! Codes such as K2 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};

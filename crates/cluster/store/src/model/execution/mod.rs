@@ -1,9 +1,10 @@
 //! [`Execution`]: the transaction in which consecutive commands of a shard run, each at most once.
 //!
-//! A command is looked up in its exactly-once session. A duplicate gets the recorded outcome, and does not run (S4). Any other
-//! is applied, or refused if it exceeds its budget (A13), and its answer is recorded.
-//! Nothing takes effect here: [`Execution::finish`] returns the rows, and notes on
-//! everything else. If the entries are committed, `Replica::adopt` takes both.
+//! A *row* is a key-value pair of the engine, and a *space* a key prefix there. A command is looked up in its exactly-once
+//! session, in the shard's *session table*. A duplicate gets the recorded outcome, and does not run (S4). Any other is
+//! applied, or refused if it exceeds its budget (A13), and its answer is recorded. Nothing takes effect here:
+//! [`Execution::finish`] returns the rows, and notes on everything else. If the entries are committed, `Replica::adopt`
+//! takes both.
 //!
 //! | who executes | what is kept |
 //! | --- | --- |
@@ -48,7 +49,8 @@ pub struct Execution<'a> {
     pub(crate) dropped: Vec<Spaces>,
     /// The controller's state machine. Only the reactor has it.
     pub(crate) machine: Option<&'a mut dyn StateMachine>,
-    /// Set if the current command is to be counted against the transaction's budget. It selects the rows that take none of it.
+    /// Set if the current command is to be counted against the transaction's budget. The function selects the rows that may
+    /// be spilled to disk, and so take none of it.
     pub counts: Option<fn(&[u8]) -> bool>,
     sessions: SessionTable,
 }
