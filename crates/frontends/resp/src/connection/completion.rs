@@ -2,6 +2,10 @@
 //!
 //! Outcomes arrive in any order. Each is stored in its request's entry of the reply queue, and finished entries move from the
 //! head of the queue to the output, so that replies leave in the order of their commands.
+//!
+//! An *outcome* is a shard's *answer*, or a failure. A `Shape` says how an answer becomes the client's reply. The
+//! `pipeline` holds requests that must follow earlier ones, and may have *gathered* several into one, whose outcome then
+//! stands for all.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Reply};

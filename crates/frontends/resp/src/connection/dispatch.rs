@@ -6,6 +6,9 @@
 //! - It is *postponed* before its handler runs, because it needs earlier replies or a script's source. Parsing stops meanwhile.
 //! - Its request is *held* after the handler has run, until the `pipeline` lets it go to the store.
 //! - It is *paused* by CLIENT PAUSE.
+//!
+//! Each request gets an *entry* in the reply queue (`replies`), which keeps the replies in order. An EXEC may contain
+//! commands that this node runs itself, after the shards have run theirs; `remainder` has what is left of it.
 
 use quorate_model_redis::commands::Compact;
 use quorate_model_redis::commands::spec::Route;

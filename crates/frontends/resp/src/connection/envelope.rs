@@ -8,12 +8,18 @@ use quorate_store::{ClientRequest, ReadFrom, RequestId, RouteMode, Target};
 /// is sent later.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Envelope {
+    /// The connection's id in the upper half, and that of the request's entry in the reply queue in the lower.
     pub(crate) id: RequestId,
+    /// The number under which the store keeps the connection's requests in order.
     pub(crate) stream: u64,
+    /// The identity of an exactly-once write, if the command came with ONCE.
     pub(crate) session: Option<Session>,
+    /// Whether a request for another node's leader is forwarded, or answered with MOVED.
     pub(crate) mode: RouteMode,
     pub(crate) read_from: ReadFrom,
+    /// How long the request may go without progress.
     pub(crate) timeout_ms: u32,
+    /// How long it may take in all, however much progress it makes. `None` means no such limit.
     pub(crate) limit_ms: Option<u32>,
 }
 

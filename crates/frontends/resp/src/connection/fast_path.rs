@@ -3,6 +3,9 @@
 //! Much of the cost of a small command is in creating, routing and tracking a request. So the session (a connection's
 //! state) first offers it directly to the store's [`FastPath`], which accepts it if this worker leads the key's shard
 //! and the command has nothing to wait for. Otherwise it takes the ordinary path.
+//!
+//! A command's *footprint* tells the `pipeline` which earlier requests it must follow. Its *stream* is the number under
+//! which the store keeps the connection's requests in order.
 
 use quorate_model_redis::request::Access;
 use quorate_proto::{Answer, ForwardBody, Query};

@@ -21,8 +21,10 @@ pub(crate) struct Identity {
     pub(crate) id: u32,
     /// The answer to CLIENT ID.
     pub(crate) number: u64,
+    /// The client's address, as `host:port`.
     pub(crate) peer: String,
     pub(crate) created_ms: u64,
+    /// Indexed by [`Label`].
     labels: [Bytes; 4],
     /// How many times [`Identity::next_random`] was called.
     randoms_drawn: u64,

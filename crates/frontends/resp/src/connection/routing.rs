@@ -9,6 +9,7 @@ use super::pipeline::PipelineOrder;
 
 #[derive(Debug)]
 pub(crate) struct Routing {
+    /// `Proxy` is proxy mode, and `Redirect` cluster mode.
     pub(crate) mode: RouteMode,
     /// Whether the client has sent QUORATE MODE.
     pub(crate) has_chosen_mode: bool,
@@ -17,6 +18,7 @@ pub(crate) struct Routing {
     pub(crate) read_from: ReadFrom,
     /// What QUORATE ORDER has chosen in place of the node's setting.
     pub(crate) order: Option<PipelineOrder>,
+    /// Maps the client's database numbers to the cluster's.
     pub(crate) numbering: Numbering,
     /// The selected database, by the cluster's database numbers, which may differ from the clients'.
     pub(crate) database: u8,

@@ -4,6 +4,9 @@
 //! A multi-step command decides what is asked and replied. The connection gives its requests their ids, limits how many are in
 //! flight, and keeps them in order with those of other commands.
 //!
+//! A `Part` is one request, and a *round* those that a command has sent together before it decides how to go on. Each gets
+//! an *entry* in the reply queue. The *window* is the most that one command may have in flight.
+//!
 //! Codes such as S5 name rules in `docs/internals/rules.md`.
 
 use std::ops::Range;

@@ -44,11 +44,16 @@ use crate::wire::{Args, Protocol, Writer, encoded};
 pub struct ClientSession {
     pub(super) client: Client,
     pub(super) input: Input,
+    /// Makes commands wait before they are executed.
     pub(super) order: Order,
+    /// Holds back requests that must follow one for another shard.
     pub(super) pipeline: pipeline::Pipeline,
+    /// The slots that an MGET or EXISTS in flight may have to read again.
     pub(super) slots_to_validate: SlotsToValidate,
     pub(super) flow: FlowControl,
+    /// The commands in flight, in the order of their replies.
     pub(super) replies: ReplyQueue,
+    /// Pub/sub messages and the like that wait for earlier replies.
     pub(super) pushes: Pushes,
     pub(super) output: Output,
     pub(super) executing: Executing,

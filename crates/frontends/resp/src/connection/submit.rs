@@ -1,8 +1,14 @@
 //! Builds, addresses and sends the store's request for a Redis command that needs only one, or tries the fast path for it.
+//! That hands the command straight to a leader on this thread, without a request.
 //!
-//! A request's *footprint* says which earlier requests of the connection it must follow. If it has to wait, the `pipeline`
-//! keeps it *typed* (as a `Request`, not yet encoded), so that it can be gathered with others into one request.
-//! Commands such as GET and SET come parsed (in *compact form*), and become typed requests only if they have to wait.
+//! Pipelined commands must take effect in order. The store keeps the order of requests with the same *stream* (a number for
+//! the connection) and slot, or on request within a shard. Any other order is up to the connection's `pipeline`, which
+//! holds a request back until those before it have ended. It goes by the request's *footprint*: its slot and shard, whether
+//! it writes, and what kind of command it is. A request's *envelope* has its id, its stream and the connection's settings.
+//!
+//! The pipeline keeps a waiting request *typed* (as a `Request`, not yet encoded), so that it can be *gathered* with others
+//! into one request. Commands such as GET and SET come parsed (in *compact form*), and become typed requests only if they
+//! have to wait.
 //!
 //! Codes such as O8 name rules in `docs/internals/rules.md`.
 
@@ -44,6 +50,7 @@ impl ClientSession {
             return Err(TEXT_NEEDED);
         }
         let rules = self.pipeline_rules(ctx);
+        // Updates the pipeline's copy of the connection's settings, which an earlier command may have changed.
         self.pipeline.follow(rules);
         let (envelope, footprint) = self.address(
             ctx,
@@ -54,6 +61,8 @@ impl ClientSession {
             && shape == Shape::Plain
             && !request.is_transaction()
             && request.scope() != Scope::CodeStorage;
+        // `is_free` is a quick test that the request has nothing to wait for, and needs no entry in the reply queue. So the
+        // fast path can still answer without one.
         if is_plain_read
             && self
                 .pipeline
@@ -69,6 +78,7 @@ impl ClientSession {
             return Ok(());
         }
         let entry_id = self.await_answer(slot, access, shape);
+        // `try_pass` also compares the request with those in flight, and if it may go, records its footprint in its entry.
         if self.pipeline.try_pass(&mut self.replies, entry_id, footprint) {
             ctx.requests.push(envelope.encode(request, destination));
         } else {
@@ -80,7 +90,8 @@ impl ClientSession {
         Ok(())
     }
 
-    /// The envelope for the next entry's request, and its footprint in the queue that the store will keep it in.
+    /// The envelope and the final footprint for the request of the next entry in the reply queue. Decides whether a
+    /// follower may serve it, and whether the store keeps it in order within its slot or its whole shard.
     #[inline]
     fn address(&self, ctx: &ClientContext<'_>, footprint: Footprint) -> (Envelope, Footprint) {
         let entry_id = self.replies.next();
@@ -119,6 +130,7 @@ impl ClientSession {
     /// Builds the request for the command that is being executed.
     #[inline]
     pub(crate) fn request(&self, ctx: &ClientContext<'_>, database: u8, mut work: Work) -> Request {
+        // Clients may number the databases differently from the cluster. This rewrites arguments such as MOVE's target.
         for step in work.steps_mut() {
             self.client.routing.numbering.translate(step.words_mut());
         }
@@ -200,7 +212,9 @@ impl ClientSession {
         if self.pipeline.try_pass(&mut self.replies, entry_id, footprint) {
             return ctx.requests.push(envelope.wrap(Target::Slot(slot), body));
         }
-        // ONCE STATUS shows the stored answer of the compact operation, whereas a gathered command stores its reply.
+        // Only a typed request can be gathered. Under ONCE (the exactly-once wrapper) the shard stores the result, for
+        // retries and for ONCE STATUS: a compact operation's answer, but a gathered command's reply. For SETNX, say, these
+        // differ (OK and 1). So such a request stays encoded, and is sent alone.
         let has_same_answer = envelope.session.is_none() || access.writes() && spec.form == Form::Plain;
         let payload = if has_same_answer {
             let work = Work::Compact {

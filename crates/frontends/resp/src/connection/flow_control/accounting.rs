@@ -2,6 +2,9 @@
 //!
 //! The length of a command on the wire says little about its memory: `SET a b` has 27 bytes there, and takes about 500
 //! in a transaction. So parsed arguments, the bookkeeping of requests and the unused parts of buffers count too.
+//!
+//! A command or a read that must wait for memory gets a *ticket*: its number in the budget's queue. A read is *deferred* if
+//! the store has held its answer back as too long, until memory is reserved for it.
 
 use std::sync::Arc;
 

@@ -16,6 +16,8 @@
 //! A *huge* reply may overdraw the budget without closing a connection. The reply to a write cannot wait for memory, and a
 //! client that reads it has done nothing wrong. The allocator can keep such a block in a file. Other huge commands and
 //! answers wait until it is sent. For shorter ones, all huge replies together count as at most a quarter of the budget.
+//!
+//! A reservation or a large command that must wait gets a *ticket*: its number in its queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,10 +45,12 @@ pub struct ClientMemory {
     replies: AtomicUsize,
     /// The part of `used` that is huge replies, or reservations for them.
     huge: AtomicUsize,
+    /// See [`ClientMemory::crowded_out`].
     crowded_out: AtomicUsize,
     queue: Mutex<Queue>,
     /// The part of `used` that only clients can free: their open transactions.
     lasting: AtomicUsize,
+    /// See [`ClientMemory::set_node_room`].
     node_room: AtomicUsize,
     commands: Mutex<Commands>,
 }
@@ -274,7 +278,8 @@ impl Account {
         }
     }
 
-    /// Replaces the account's balance. Returns the bytes that now count against the budget.
+    /// Replaces the account's balance. `replies`, `lasting` and `huge` are the parts of `used` that [`ClientMemory`] also
+    /// counts by themselves. Returns the bytes that now count against the budget.
     #[inline]
     pub(super) fn report(&mut self, used: usize, replies: usize, lasting: usize, huge: usize) -> usize {
         debug_assert!(replies <= used, "replies take {replies} of {used} bytes");

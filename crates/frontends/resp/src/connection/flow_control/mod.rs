@@ -52,6 +52,7 @@ pub(crate) struct FlowControl {
     limits: ClientLimits,
     /// [`UNDER_WAY_BYTES_MAX`], lowered likewise.
     under_way_bytes_max: usize,
+    /// The connection's part of the node's budget. `None` if it shares none.
     account: Option<budget::Account>,
     /// Whether the budget was nearly full at the last call of [`ClientSession::process`].
     pub(crate) is_memory_scarce: bool,
@@ -59,12 +60,14 @@ pub(crate) struct FlowControl {
     was_denied: bool,
     /// The entry of the command for which memory was last asked of the queue.
     queued_for: Option<u32>,
+    /// `None` while parsing goes on.
     stop: Option<Stop>,
     /// The expected size of a reply: that of the largest recent one, decaying with each smaller reply.
     reply_bytes: usize,
     /// Whether `reply_bytes` comes from a real reply, and not from the initial guess.
     is_reply_size_known: bool,
-    /// The deferred reads, in the order of the reply queue. No command is parsed until they are answered.
+    /// The *deferred* reads, whose answers the store has held back as too long, in the order of the reply queue. No command
+    /// is parsed until they are answered.
     deferred: VecDeque<deferred::DeferredRead>,
 }
 

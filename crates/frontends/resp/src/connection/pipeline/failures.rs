@@ -2,6 +2,9 @@
 //!
 //! This concerns only commands that the client has sent before it could have seen the error.
 //!
+//! A request *builds on* an earlier write to another slot if it may make that write's data known, as an LPUSH of a job's
+//! name does. Its *footprint* has what is needed to tell. An *entry* is a request's place in the connection's reply queue.
+//!
 //! Codes such as Q1 name rules in `docs/internals/rules.md`.
 
 use quorate_store::{ClientOutcome, Refusal};
@@ -18,7 +21,7 @@ struct Failed {
     footprint: Footprint,
     /// The entry of the earliest.
     entry_id: u32,
-    /// The first entry id that is not affected: the next one at the time when more input arrived.
+    /// The first entry id that is not affected: the next one at the time when more input arrived. `None` until it has.
     until: Option<u32>,
 }
 

@@ -36,10 +36,11 @@ const NO_SLOT: u16 = u16::MAX;
 /// What the ordering rules need to know about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Footprint {
+    /// The slot by which it is routed. May be `COORDINATOR_SLOT` or `NO_SLOT`.
     pub(super) slot: u16,
     /// The first slot of the request's shard, if the store keeps it in order with the connection's others for that shard.
     pub(super) shard: Option<u16>,
-    /// For a script or a transaction at the coordinator, the slot of its first key.
+    /// For a script or a transaction at the coordinator, the slot of its first key. Otherwise `NO_SLOT`.
     home: u16,
     pub(super) writes: bool,
     /// The request has a script that may turn out to need other slots, or commands that may need a second database's shard.
@@ -149,7 +150,8 @@ impl Footprint {
         self
     }
 
-    /// The stream of the request, given that of its connection.
+    /// The request's *stream*, the number under which the store keeps requests in order. That is the number of its
+    /// connection, with a flag if the order is to cover all slots of the shard.
     #[inline]
     pub(crate) fn stream(self, connection: u64) -> u64 {
         match self.shard {

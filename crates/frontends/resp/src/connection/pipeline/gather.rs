@@ -8,6 +8,8 @@
 //! Whatever has certainly not run is held again. If that is all of it, for example because one step needs a shard that
 //! is down, the steps are sent one after the other, and each gets its own outcome.
 //!
+//! A request's *footprint* has its slot, and says which others it must follow. Its *entry* is its place in the reply queue.
+//!
 //! Codes such as Q6 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
@@ -132,6 +134,8 @@ impl Pipeline {
             .next()
             .map(|(at, _)| at);
         let (mut chosen, mut held) = (None, self.held.iter().enumerate().peekable());
+        // Totals of the prefix so far. `is_local`: it stays in one slot and has no ONCE, so it needs no coordinator.
+        // `chosen` is the longest prefix that is worth gathering, with the entry that must end first.
         let (mut waits, mut keys, mut bytes, mut is_local) = (0, 0, 0, slot != COORDINATOR_SLOT);
         let (mut read_waits, mut is_one_shard) = (0, is_local);
         for (entry_id, footprint) in replies.footprints_from(first.entry_id()) {

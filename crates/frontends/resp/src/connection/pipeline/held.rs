@@ -16,16 +16,17 @@ pub(crate) struct Held {
     pub(super) footprint: Footprint,
     /// Whether it follows a request that was held before it.
     pub(super) waits: bool,
-    /// Whether it may be sent as a step of a gathered pipeline.
+    /// Whether it may be *gathered*: sent together with other held requests, as one step of a single request.
     pub(super) may_gather: bool,
-    /// Set if it is not to be sent, because its shard has been without a leader while it was held.
+    /// Set if it is not to be sent, because an earlier request has waited in vain for the same leader or lock.
     pub(super) refusal: Option<Refusal>,
 }
 
 /// What a held request asks for.
 #[derive(Clone, Debug)]
 pub(crate) enum Payload {
-    /// It is encoded when it is sent, so it can still be gathered or rerouted.
+    /// It is encoded when it is sent, so it can still be gathered, or rerouted to the coordinator of cross-shard
+    /// transactions.
     Typed(Request, Destination),
     /// It is sent as it is.
     Encoded(Part),

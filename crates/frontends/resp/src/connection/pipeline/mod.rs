@@ -5,8 +5,9 @@
 //! its outcome, and a request that must follow an earlier one is held here. Held requests that would also wait for each
 //! other are gathered, and travel as the *steps* of one request.
 //!
-//! Under the weaker orders, plain requests (such as GET or HSET, which announce no work) for other slots may pass a held
-//! one, so a pipeline of pairs of HSET and LPUSH takes two commits in all.
+//! The setting [`PipelineOrder`] says how strict that is. A command *announces work* if another client may act on it, as on
+//! a push to a queue. Under the weaker orders, *plain* requests (such as GET or HSET, which announce none) for other slots
+//! may pass a held one, so a pipeline of pairs of HSET and LPUSH takes two commits in all.
 //!
 //! A script may turn out to need keys outside its slot. Its shard then returns it without running it, and it is sent to
 //! the coordinator of cross-shard transactions. So nothing is sent while such a script is in flight (Q3).
@@ -62,10 +63,11 @@ pub(crate) struct Pipeline {
     /// How many unfinished requests are [barriers](Footprint::is_barrier), which may use any slot.
     barriers: usize,
     held: VecDeque<Held>,
+    /// How many held requests each slot has.
     held_slots: BTreeMap<u16, usize>,
     /// How many held requests wait for another held one.
     waits: usize,
-    /// The entry that the first held request waits for, if known.
+    /// The entry of the reply queue whose request the first held one waits for, if known.
     awaited: Option<u32>,
     /// Set while a gathered pipeline is in flight, or waits for the requests that have passed its steps.
     is_gathering: bool,
@@ -78,8 +80,8 @@ pub(crate) struct Pipeline {
     /// How many steps were sent by themselves after the last gathered pipeline, because its first had filled it.
     ungathered: usize,
     failures: Failures,
-    /// The shard in which a request has last waited in vain, until one succeeds there. Its requests are not gathered, since
-    /// the other steps would wait with them.
+    /// The first slot of the shard in which a request has last waited in vain for a leader or a lock, until one succeeds
+    /// there. Its requests are not gathered, since the other steps would wait with them.
     stuck_shard: Option<u16>,
     scripts: KnownScripts,
     /// Final outcomes that the store has not reported by themselves: refusals, and those of steps.
@@ -103,6 +105,7 @@ fn is_before(one: u32, other: u32) -> bool {
 }
 
 impl Pipeline {
+    /// Adopts the connection's present settings. Called before each request, since a command may have changed them.
     #[inline]
     pub(crate) fn follow(&mut self, rules: Rules) {
         self.rules = rules;
