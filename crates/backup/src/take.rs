@@ -1,5 +1,11 @@
-//! Takes a backup: writes the users, function libraries, ordered keys and all shards to a `Destination`, and rolls back
-//! whatever has to be read again.
+//! Takes a backup of a running cluster, as its client, and writes it to a `Destination`: a file, a pipe or a bucket.
+//!
+//! The users and the function libraries come first. Then come the *ordered keys*: the sorted key spaces `raw`, `txn` and
+//! `etcd`, which exist beside Redis's. Last, a `Walk` reads Redis's keys, from a *view* (a snapshot in the node) of each
+//! shard.
+//!
+//! A view can be lost while it is read. So both readers say when all that they have delivered is final (`Keep`, `Final`),
+//! and when the rest must be read again (`Lost`). The output is then rolled back to the last final point.
 
 use std::io;
 use std::path::Path;
@@ -121,6 +127,8 @@ async fn write(
     let mut writer =
         Writer::begin(to.file(), users.as_deref(), functions.as_deref(), &spaces).map_err(failed)?;
     to.keep().map_err(failed)?;
+    // `kept` is the writer's state at the last final point, and `lost` counts the rollbacks. `chosen` is the point in time
+    // at which the key space of `only_etcd` was read.
     let (mut kept, mut lost, mut chosen) = (writer, 0, None);
     let mut write = |event: Event<'_>| {
         let written = match event {
@@ -144,9 +152,11 @@ async fn write(
         [] => None,
         _ => Some(ordered::read(cluster, &spaces, etcd, Pace::new("backup", rate), &mut write).await?),
     };
+    // The 0 is a start time for comparing keys by their remaining life, which taking a backup does not do.
     let mut walk = Walk::new(cluster, Pace::new("backup", rate), timing, 0);
     if let Some(moment) = chosen {
-        // Every backup covers all slots. In this one they are empty.
+        // A backup of one etcd key space has no Redis keys. But the format requires shards that cover all slots, so it gets
+        // a single empty one.
         let moment = Moment {
             span: Span::ALL_SLOTS,
             ..moment
@@ -175,7 +185,9 @@ async fn write(
             return Err(failed(error));
         }
     }
-    // Only one shard has the key that tells a restore to correct an import's deadlines, and it was read at another time.
+    // A *following import* keeps copying from a live Redis. Meanwhile it stores expiry times shifted far into the future,
+    // and one marker key tells a restore to shift them back. Here there are keys of such an import (`hints_at_import`) but
+    // no marker (`has_import`), whose shard was read at another time.
     if timing == Timing::ShardByShard && walk.contents.hints_at_import && !walk.contents.has_import {
         return Err(Failure::new(
             "a following import seems to have begun or ended meanwhile, so deadlines would be restored wrongly; take the backup without --shard-by-shard",
@@ -183,6 +195,8 @@ async fn write(
     }
     let sum = walk.contents.end().map_err(Failure::new)?;
     writer.end(to.file(), sum).map_err(failed)?;
+    // Raises the format version in the header if some records need a newer build to read them. A stream cannot be
+    // rewritten.
     if !to.is_stream() {
         mark_newer_records(to.file(), &walk.contents).map_err(failed)?;
     }

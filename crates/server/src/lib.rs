@@ -14,8 +14,11 @@
 //! 1. `Reactor::take_events` reads the socket, and calls `quorate_worker::process`.
 //! 2. `ClientSession::process` (in `quorate_resp`) parses the command, and hands it to the store's `FastPath::write`.
 //! 3. `Store::advance` proposes it to Raft. The worker sends the appends, and `Driver::write_log` syncs the local log.
-//! 4. Once a quorum has the entry, `Store::apply` writes the key to the storage engine, and reports the outcome.
-//! 5. `ClientSession::complete` encodes the reply, and `Connections::flush` writes it to the socket.
+//! 4. Once a quorum has the entry, `Store::apply` writes the key to the storage engine. On the way, `self.model.execute` in
+//!    the store's `replica/execute.rs` leads to `crates/cluster/redis-shard/src/shard.rs`.
+//! 5. `Host::answer` queues the outcome as an `AttemptEnded`, which `Store::run_queues` hands to `Requests::ended`. That
+//!    adds it to the store's replies.
+//! 6. `ClientSession::complete` encodes the reply, and `Connections::flush` writes it to the socket.
 //!
 //! If the fast path declines in step 2, the SET becomes a `ClientRequest`, which `Store::handle` routes to the leader.
 //!

@@ -1,6 +1,13 @@
 //! The transport's public types: configuration, message codec, events and counters.
 //!
-//! Codes such as R1 name rules in `docs/internals/rules.md`.
+//! The transport carries one of two message types: `PeerMessage` between the stores of a cluster, which have many shards,
+//! or `NodeMessage` between the members of the single embeddable log (`quorate_node`). A *frame* is the unit that is
+//! written to a connection.
+//!
+//! A store's *incarnation* is drawn when its data directory is formatted, and so tells a wiped disk from the original. Its
+//! *process* number is drawn at each start, and so reveals a restart.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -49,8 +56,9 @@ pub trait PeerCodec: Sized {
     fn handling(&self) -> Handling {
         Handling::new(Order::Behind(0), Class::Windowed)
     }
-    /// Like [`encode`](Self::encode), but may leave out long byte strings that would take `out` to `copy_below` bytes or
-    /// more. It returns those, so that a message that must wait is not copied.
+    /// Like [`encode`](Self::encode), but avoids copying large values into a send buffer. It may leave out the long byte
+    /// strings that would make `out` at least `copy_below` bytes long, and returns each with the position in `out` at which
+    /// it belongs. By default it leaves out nothing.
     fn encode_sharing(&self, out: &mut Vec<u8>, _copy_below: usize) -> LeftOut {
         self.encode(out);
         LeftOut::new()
@@ -64,6 +72,8 @@ impl PeerCodec for PeerMessage {
     fn decode_all(frame: Bytes) -> impl Iterator<Item = Result<Self, DecodeError>> {
         PeerMessage::decode_all(frame).map(|mut message| {
             if let Ok(PeerMessage::Raft(envelope)) = &mut message {
+                // Copies the log entries out of `frame`. They are kept for long, and would keep the whole receive buffer
+                // alive.
                 detach(&mut envelope.message);
             }
             message
@@ -102,7 +112,7 @@ impl PeerCodec for NodeMessage {
 pub enum Channel {
     /// Consensus and forwarded requests.
     Raft,
-    /// Snapshots, long responses and lines for `MONITOR`, which would take the turns of appends on the Raft channel.
+    /// Snapshots, long responses and lines for `MONITOR`. On the Raft channel, they would delay the appends.
     Bulk,
 }
 
@@ -124,7 +134,7 @@ pub enum PeerEvent<M = PeerMessage> {
     Up {
         /// The peer.
         store: StoreId,
-        /// The peer's process id. A different value than last time means that it has restarted (R1).
+        /// The peer's [`PeerConfig::process`]. A different value than last time means that it has restarted.
         process: u64,
         /// Its incarnation.
         incarnation: Incarnation,

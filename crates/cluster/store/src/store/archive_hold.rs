@@ -1,7 +1,9 @@
 //! Keeps log compaction from removing the entries that the cluster's archive lacks, within the store's log budget (Y6).
 //!
-//! Stores know only the archive's newest time, not its position in each log. So every replica, leader or not, holds the
-//! entries that are stamped after that time, and the archiver can go on after a change of leader.
+//! The *archiver* is a client that copies each shard's log entries to the archive, for restores to a point in time. Each
+//! entry is *stamped* with its leader's wall clock. Stores know only the archive's newest time, not its position in each
+//! log. So every replica, leader or not, holds the entries that are stamped after that time, and the archiver can go on
+//! after a change of leader.
 //!
 //! All logs of all workers count against one budget, so a single busy shard can use the whole of it:
 //!
@@ -110,6 +112,9 @@ impl ArchiveHold {
 
     /// The highest index up to which an archive with this newest time lets a log be compacted. `None` if it needs none
     /// of the entries that the engine has made durable.
+    ///
+    /// While the logs together exceed the limit, the index may lie beyond what is archived. The bound on the logs' size
+    /// goes first, and the archive may then lose entries.
     pub(super) fn log_archived_to(
         &self,
         host: &Host,
@@ -122,6 +127,7 @@ impl ArchiveHold {
             shards[replica_index].durability.durable_index(),
         );
         let archived = stamped_before(log, time_ms.saturating_sub(MARGIN_MS), durable);
+        // The controller's shard manages the cluster and has no user keys. It is never archived (Y5).
         if archived >= durable || shards[replica_index].descriptor().shard == CONTROLLER {
             return None;
         }
@@ -129,8 +135,9 @@ impl ArchiveHold {
         if live <= limit {
             return Some(archived);
         }
-        // The shares add up to the limit, so some log exceeds its own. The cut goes a little below the limit, so that
-        // it does not run for each entry.
+        // This log gives up the store's whole excess, but keeps at least an equal share of the limit. The shares add up to
+        // the limit, so some log exceeds its own. The cut takes a further 1/32, so that it does not run again for each new
+        // entry.
         let share = limit / (host.worker().count * shards.len()) as u64;
         let kept = log.bytes().saturating_sub(live - limit).max(share);
         let last = Index(log.base().0.0 + STEP_ENTRIES);
