@@ -19,7 +19,7 @@ CLIENT_FACTOR = 2
 PIPELINE_MAX = 256
 # Less than this cannot be told from the variation of the idle cost.
 RESOLUTION_S = 0.0002
-# A round that costs more is not repeated: it is long enough to even out a disturbance.
+# A round that costs more is long enough to even out noise.
 LONG_ROUND_CPU_S = 1
 SUSPICIOUS_RATIO = 5
 GROWTH_AIM = 12
@@ -100,9 +100,8 @@ class Figure(Generic[CaseT]):
 
     def wants_round(self, is_suspicious: bool) -> bool:
         costs = [cost for cost, _ in self.rounds]
-        if not costs or min(cost.seconds for cost in costs) > LONG_ROUND_CPU_S:
-            return False
-        return is_suspicious or all(cost.is_disturbed for cost in costs)
+        is_short = any(cost.seconds < LONG_ROUND_CPU_S for cost in costs)
+        return bool(costs) and (all(cost.is_disturbed for cost in costs) or (is_suspicious and is_short))
 
     def seconds(self) -> float | None:
         """For one repetition."""

@@ -16,6 +16,8 @@ from workloads import chunks, repeat
 # A server is at rest while it uses no more than this share of a core beyond its idle rate.
 RESTING_SHARE = 0.04
 BUSY_S_MAX = 600
+# Work that writes so many rows, on all nodes together, is taken for the cause of the flushes and compactions meanwhile.
+OWN_FLUSH_ROWS = 250_000
 
 
 class Cost(NamedTuple):
@@ -82,6 +84,7 @@ class Meter:
 class State(NamedTuple):
     """Sums over the nodes."""
 
+    rows_written: float
     unflushed_bytes: float
     has_backlog: bool
     events: tuple[float, ...]
@@ -134,7 +137,7 @@ class QuorateMeter(Meter):
                         applied[series].add(value)
         has_backlog = sums["store_sweep_backlog_seconds"] > 0 or any(len(indexes) > 1 for indexes in applied.values())
         events = ("engine_tables_bytes", "store_elections_total", "store_splits_total", "store_merges_total", "store_rows_copied_total")
-        return State(sums["engine_unflushed_bytes"], has_backlog, tuple(sums[name] for name in events))
+        return State(sums["store_rows_written_total"], sums["engine_unflushed_bytes"], has_backlog, tuple(sums[name] for name in events))
 
     def catch_up(self) -> tuple[State, float]:
         """Returns the state once there is no backlog, and the cost until then. Reading the metrics is not part of it."""
@@ -152,7 +155,8 @@ class QuorateMeter(Meter):
         after, late_seconds = self.catch_up()
         # Negative if the work has paid for the flush of more than it leaves.
         owed_seconds = (after.unflushed_bytes - before.unflushed_bytes) * self.byte_price
-        return Cost(seconds + late_seconds + owed_seconds, after.events != before.events)
+        is_disturbed = after.events != before.events and after.rows_written - before.rows_written < OWN_FLUSH_ROWS
+        return Cost(seconds + late_seconds + owed_seconds, is_disturbed)
 
     def remark(self) -> str:
         shards = [shard for shard in list_shards(self.binary, self.nodes) if shard.slots]
