@@ -4,10 +4,12 @@ Calls go through BatchCommands, as those of TiKV's Go client do, unless it does 
 """
 
 import argparse
+import bisect
 import contextlib
 import itertools
 import sys
-from collections.abc import Callable, Iterable
+import time
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 import grpc  # type: ignore[import-untyped]
@@ -27,6 +29,7 @@ UNMEASURED = {
 SHARED = b"shared/"
 VALUE = b"100000"
 LOCK_TTL_MS = 600_000
+ATTEMPTS = 20
 
 Fields = dict[str, Any]
 
@@ -34,17 +37,47 @@ Fields = dict[str, Any]
 class Client:
     def __init__(self, nodes: Cluster, number: int) -> None:
         self.services = {space: Service("tikvpb.Tikv", nodes.address(space, number)) for space in ("raw", "txn")}
-        self.scheduler, self.serials = nodes.scheduler("txn", number), itertools.count(1)
+        self.schedulers = {space: nodes.scheduler(space, number) for space in self.services}
+        self.serials = itertools.count(1)
         self.shared_sizes = {"raw": 0, "txn": 0}
-        for space in self.services:
-            until(f"the key space {space} is made", nodes.scheduler(space, number).ScanRegions)
+        self.borders = {space: self.read_borders(space) for space in self.services}
         batched = grpc.protos("tikvpb.proto").BatchCommandsRequest.Request.DESCRIPTOR.fields
         methods = self.services["raw"].methods.values()
         self.batch_fields = {method.name: field.name for method in methods for field in batched if field.message_type == method.input_type}
 
+    def read_borders(self, space: str) -> list[bytes]:
+        regions = until(f"the key space {space} is made", lambda: self.schedulers[space].ScanRegions().region_metas)
+        return [region.start_key for region in regions]
+
+    def by_region(self, space: str, request: Fields) -> Iterator[Fields]:
+        """Divides a request with several keys, as clients do."""
+        field = next((name for name in ("keys", "pairs", "mutations") if name in request), None)
+        if not field or len(self.borders[space]) == 1:
+            yield request
+            return
+        parts: dict[int, list[Any]] = {}
+        for item in request[field]:
+            one = item if field == "keys" else item["key"]
+            parts.setdefault(bisect.bisect(self.borders[space], one if space == "raw" else memcomparable(one)), []).append(item)
+        for part in parts.values():
+            # One phase needs one region, so each part becomes a transaction.
+            yield request | {field: part} | ({"primary_lock": part[0]["key"]} if request.get("try_one_pc") else {})
+
     def call_all(self, method: str, requests: Iterable[Fields]) -> list[Any]:
-        """Side by side. The responses are in any order."""
-        service = self.services["raw" if method.startswith("Raw") else "txn"]
+        """Side by side. The responses are in any order. After a split all are sent again, and the meter has the round repeated."""
+        space, requests = space_of(method), list(requests)
+        for _ in range(ATTEMPTS):
+            responses = self.send(method, [part for request in requests for part in self.by_region(space, request)])
+            if not any(response.HasField("region_error") for response in responses):
+                break
+            time.sleep(0.25)
+            self.borders[space] = self.read_borders(space)
+        for response in responses:
+            raise_errors(response)
+        return responses
+
+    def send(self, method: str, requests: list[Fields]) -> list[Any]:
+        service = self.services[space_of(method)]
         try:
             if field := self.batch_fields.get(method):
                 batch = [{field: request} for request in requests]
@@ -57,12 +90,10 @@ class Client:
                 responses = [call.result() for call in [stub.future(service.request(method, **request), timeout=600) for request in requests]]
         except grpc.RpcError as error:
             raise Failure(error.details()) from error
-        for response in responses:
-            raise_errors(response)
         return responses
 
     def timestamps(self, count: int) -> range:
-        (response,) = self.scheduler.Tso([{"count": count}])
+        (response,) = self.schedulers["txn"].Tso([{"count": count}])
         last = response.timestamp.physical << 18 | response.timestamp.logical
         return range(last - count + 1, last + 1)
 
@@ -91,6 +122,16 @@ class Client:
             self.call_all(method, [under(SHARED)])
             self.put(space, SHARED, size)
             self.shared_sizes[space] = size
+
+
+def space_of(method: str) -> str:
+    return "raw" if method.startswith("Raw") else "txn"
+
+
+def memcomparable(plain: bytes) -> bytes:
+    """A key as it is written in the borders of transactional regions."""
+    groups = (plain[at : at + 8] for at in range(0, len(plain) + 1, 8))
+    return b"".join(group.ljust(8, b"\0") + bytes([247 + len(group)]) for group in groups)
 
 
 def raise_errors(response: Any) -> None:
@@ -165,7 +206,7 @@ def deleting_all(method: str) -> Callable[[Client, int], Trial]:
     def prepare(client: Client, size: int) -> Trial:
         prefixes = [client.new_prefix() for _ in range(key_count(size))]
         for prefix in prefixes:
-            client.put("raw" if method.startswith("Raw") else "txn", prefix, size)
+            client.put(space_of(method), prefix, size)
         return Trial(lambda numbers: client.call_all(method, (under(prefixes[number]) for number in numbers)), len(prefixes))
 
     return prepare
@@ -289,7 +330,7 @@ def quorate_side(stack: contextlib.ExitStack, given: argparse.Namespace, name: s
     client = Client(nodes, given.node)
 
     def prepare(one: Case, size: int) -> Trial:
-        client.reset("raw" if one.calls.startswith("Raw") else "txn", size)
+        client.reset(space_of(one.calls), size)
         return one.prepare(client, size)
 
     return Side(name, attach_meter(given, name, binary, nodes), prepare)
