@@ -89,7 +89,7 @@ pub use clients::{
     Subject,
 };
 pub use coalesced_heartbeat::CoalescedHeartbeat;
-pub use codec::{DecodeError, DecodeProblem, LeftOut};
+pub use codec::{DecodeError, DecodeProblem, LeftOut, number_at};
 pub use command::{COMMAND_VERSION, Command, is_split, stamp_of};
 pub use control::{
     ControlCommand, ControlQuery, FirstState, IDS_MAX, ShardLookup, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX,
@@ -121,7 +121,7 @@ pub use merge::{
 };
 pub use messages::{
     NodeMessages, Pairs, PeerMessages, decode_elements, decode_pairs, element_at, encode_element,
-    encode_number, encode_pair, number_at, pair_at,
+    encode_number, encode_pair, pair_at,
 };
 pub use node::{NodeMessage, NodeSnapshotAck, NodeSnapshotChunk};
 pub use op::{CalledCommand, ExpireCondition, Op, Ran, Run, RunIn, ScriptCalls, Split};

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::codec::{DecodeError, LeftOut, Reader, Sharing, Wire, only, put_bytes, put_varint};
+use crate::codec::{DecodeError, LeftOut, Reader, Sharing, Wire, number_at, only, put_bytes, put_varint};
 use crate::{NodeMessage, PeerMessage};
 
 /// A cursor over consecutive encoded values.
@@ -110,33 +110,15 @@ pub fn pair_at(source: &Bytes, at: usize) -> Option<[Range<usize>; 2]> {
 /// Like [`pair_at`], for what [`encode_element`] writes.
 #[must_use]
 #[inline(always)]
-pub fn element_at(source: &Bytes, at: usize) -> Option<Range<usize>> {
-    // Most lengths take one byte.
-    match *source.get(at)? {
-        length @ ..0x80 => {
-            Some(at + 1..at + 1 + usize::from(length)).filter(|place| place.end <= source.len())
-        }
-        _ => long_element_at(source, at),
-    }
-}
-
-#[inline(never)]
-fn long_element_at(source: &Bytes, at: usize) -> Option<Range<usize>> {
-    Reader::starting_at(source, at).range("element").ok()
+pub fn element_at(source: &[u8], at: usize) -> Option<Range<usize>> {
+    let (length, start) = number_at(source, at)?;
+    (length <= (source.len() - start) as u64).then(|| start..start + length as usize)
 }
 
 /// Appends a number as a varint.
 #[inline]
 pub fn encode_number(out: &mut Vec<u8>, number: u64) {
     put_varint(out, number);
-}
-
-/// The varint that begins at `at`, and where it ends. `None` if there is no whole one.
-#[must_use]
-#[inline]
-pub fn number_at(source: &Bytes, at: usize) -> Option<(u64, usize)> {
-    let mut reader = Reader::starting_at(source, at);
-    Some((reader.varint("number").ok()?, reader.at()))
 }
 
 /// The pairs in a buffer, in order. After an error there are no more.

@@ -25,6 +25,7 @@ mod reader;
 mod sink;
 mod span;
 
+pub use self::reader::number_at;
 pub(crate) use added::Added;
 pub(crate) use declare::{Usual, Wire, least, only, wire};
 pub(crate) use encodings::{AtMost, Fixed, bytes_len, ids, put_bytes, put_list, put_varint, varint_len};

@@ -97,23 +97,13 @@ impl<'a> Reader<'a> {
     }
 
     fn varint_long(&mut self, what: &'static str) -> Result<u64, DecodeError> {
-        let rest = &self.source[self.at..];
-        // Most of the longer ones are slots and lengths, which take two bytes.
-        if let [low @ 0x80..=0xff, high @ 1..0x80, ..] = *rest {
-            self.at += 2;
-            return Ok(u64::from(low & 0x7f) | u64::from(high) << 7);
+        if let Some((value, end)) = number_at(self.source, self.at) {
+            self.at = end;
+            return Ok(value);
         }
-        let mut value = 0u64;
-        for (position, &byte) in rest.iter().take(10).enumerate() {
-            // The tenth byte may hold only the 64th bit, and a trailing zero byte is not minimal.
-            if (position == 9 && byte > 1) || (position > 0 && byte == 0) {
-                return Err(self.error(what, DecodeProblem::Varint));
-            }
-            value |= u64::from(byte & 0x7f) << (7 * position);
-            if byte < 0x80 {
-                self.at += position + 1;
-                return Ok(value);
-            }
+        let rest = &self.source[self.at..];
+        if rest.len() >= VARINT_BYTES_MAX || rest.iter().any(|byte| *byte < 0x80) {
+            return Err(self.error(what, DecodeProblem::Varint));
         }
         let wanted = rest.len() as u64 + 1;
         Err(self.error(
@@ -200,4 +190,33 @@ impl<'a> Reader<'a> {
         }
         is_next
     }
+}
+
+const VARINT_BYTES_MAX: usize = 10;
+
+/// The varint that begins at `at`, and where it ends. `None` if it is cut off, too large, or longer than it need be.
+#[must_use]
+#[inline(always)]
+pub fn number_at(source: &[u8], at: usize) -> Option<(u64, usize)> {
+    // Most numbers take one or two bytes.
+    let rest = match source.get(at..)? {
+        [byte @ ..0x80, ..] => return Some((u64::from(*byte), at + 1)),
+        [low, high @ 1..0x80, ..] => return Some((u64::from(low & 0x7f) | u64::from(*high) << 7, at + 2)),
+        rest => rest,
+    };
+    long_number(rest).map(|(value, length)| (value, at + length))
+}
+
+#[inline(never)]
+fn long_number(source: &[u8]) -> Option<(u64, usize)> {
+    let mut value = 0;
+    for (position, &byte) in source.iter().take(VARINT_BYTES_MAX).enumerate() {
+        value |= u64::from(byte & 0x7f) << (7 * position);
+        if byte < 0x80 {
+            // The tenth byte may hold only the 64th bit, and a trailing zero byte is not minimal.
+            return (byte > 0 && (position < VARINT_BYTES_MAX - 1 || byte == 1))
+                .then_some((value, position + 1));
+        }
+    }
+    None
 }

@@ -159,7 +159,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a trim unlinks the pages of a list, and leaves their rows",
         suite: "scenes",
         check: "a collection has the rows that it counts",
-        file: "crates/models/redis/src/collections/sequence/edit.rs",
+        file: "crates/models/redis/src/collections/sequence/editor.rs",
         original: "`self.rows.delete(self.keys, &name_of(link.number));`",
         replacement: "",
     },

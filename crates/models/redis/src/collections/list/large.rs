@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::EngineError;
 
 use super::unpacked::{Unpacked, has_gap};
@@ -33,8 +33,8 @@ pub(crate) struct Large {
 }
 
 /// The elements of a list have no keys.
-fn describe(_: &Bytes, place: Range<usize>) -> Result<(u128, u64), EngineError> {
-    Ok((0, place.len() as u64))
+fn describe(element: &[u8]) -> Result<(u128, u64), EngineError> {
+    Ok((0, element.len() as u64))
 }
 
 impl Large {
@@ -50,17 +50,16 @@ impl Large {
     }
 
     pub(super) fn decode(payload: &Bytes, slot: u16) -> Result<Self, EngineError> {
-        let (rows, rest) = Rows::decode(payload, slot)?;
+        let (rows, mut rest) = Rows::decode(payload, slot)?;
         let damaged = || malformed("ends of a list");
-        let ends = u128::from_le_bytes(*rest.first_chunk().ok_or_else(damaged)?);
-        let mut read = size_of_val(&ends);
+        let ends = rest.try_get_u128_le().map_err(|_| damaged())?;
         let packed = match rows.is_extended {
-            true => Sequence::decode(&rest, &mut read, describe)?,
+            true => Sequence::take(&mut rest, describe)?,
             false => Sequence::new(describe),
         };
         let at = ends as u64..(ends >> 64) as u64;
         let unpacked = Unpacked { at };
-        (read == rest.len())
+        rest.is_empty()
             .then_some(Self {
                 rows,
                 packed,
@@ -196,9 +195,7 @@ impl Large {
     ) -> Result<(), EngineError> {
         match index.checked_sub(self.packed.len()) {
             Some(index) => self.unpacked.set(&mut self.rows, keys, index, element),
-            None => self
-                .packed
-                .replace(&mut self.rows, keys, index..index + 1, element)?,
+            None => self.packed.put(&mut self.rows, keys, (index, true), element)?,
         }
         Ok(())
     }
@@ -213,7 +210,7 @@ impl Large {
             Some(_) if self.is_packed() => self.push(keys, End::Right, std::iter::once(element)),
             Some(index) => self.unpacked.insert(&mut self.rows, keys, index, element),
             None => self.change_packed(self.end_near(index), |packed, rows| {
-                packed.replace(rows, keys, index..index, element)
+                packed.put(rows, keys, (index, false), element)
             }),
         }
     }

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Sequence;
-use super::edit::{SHARED_BYTES_MAX, inline_bytes, page_bytes};
-use super::page::{Describe, Link, Page, Summary, damaged, name_of};
+use super::edit::inline_bytes;
+use super::editor::{SHARED_BYTES_MAX, page_bytes};
+use super::page::{Describe, Level, Link, Page, damaged, name_of};
 use crate::layout::malformed;
 
 /// Looks up a row of a collection by its name.
@@ -39,7 +40,13 @@ impl Sequence {
 impl Check<'_> {
     fn page(&mut self, page: &Page, height: usize, bytes: usize) -> Result<(), EngineError> {
         let items = page.items(height)?;
-        if Summary::of_items(&items, height, self.describe)? != page.summary {
+        if (Level {
+            height,
+            describe: self.describe,
+        })
+        .sum(items.iter().map(|item| &item[..]))?
+            != page.summary
+        {
             return Err(malformed("page differs from its summary"));
         }
         if items.len() > 1 && page.bytes.len() > bytes + SHARED_BYTES_MAX + items.len() {
@@ -47,13 +54,13 @@ impl Check<'_> {
         }
         for item in items {
             if height == 0 {
-                let (key, _) = (self.describe)(&item, 0..item.len())?;
+                let (key, _) = (self.describe)(&item)?;
                 if key < std::mem::replace(&mut self.last_key, key) {
                     return Err(malformed("keys are out of order"));
                 }
                 continue;
             }
-            let link = Link::decode(&item, 0)?;
+            let link = Link::decode(&item)?;
             let row = (self.row)(&name_of(link.number))
                 .filter(|_| link.summary.count > 0 && self.used.insert(link.number));
             self.page(

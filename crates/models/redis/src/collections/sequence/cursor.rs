@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Sequence;
-use super::page::{Describe, Link, Page, Summary};
+use super::page::{Describe, Level, Link, Page, Summary};
 use crate::collections::Rows;
 use crate::collections::common::flattened;
 use crate::keys::Keys;
@@ -183,16 +183,19 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
                 page
             }
         };
-        let mut places = page.places(height)?;
         if height > 0 {
-            let mut failure = Ok(None);
-            let links = places.iter().map_while(|place| {
-                let link = Link::decode(&page.bytes, place.start).map_err(|error| failure = Err(error));
-                Some((height - 1, Source::Row(link.ok()?)))
-            });
-            self.add_selected(index, links);
-            return failure;
+            return self
+                .add_links(
+                    index,
+                    Level {
+                        height,
+                        describe: self.describe,
+                    },
+                    &page,
+                )
+                .map(|()| None);
         }
+        let mut places = page.places(height)?;
         let (first, last) = (*self.bounds.start(), *self.bounds.end());
         let start = self.count_while(&page, &places, index, |position| position < first)?;
         places.truncate(self.count_while(&page, &places, index, |position| position <= last)?);
@@ -202,6 +205,35 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
             bytes: page.bytes,
             places,
         }))
+    }
+
+    /// Adds the pages of those links that may lead to selected elements. The first link's elements begin at `index`.
+    fn add_links(&mut self, mut index: u64, level: Level, page: &Page) -> Result<(), EngineError> {
+        // The links before the first of those are decoded no further than is needed to pass them.
+        let (mut first, mut first_index) = (0, index);
+        for (nth, place) in page.parse().enumerate() {
+            let link = &page.bytes[place?];
+            let start = if self.is_by_key {
+                level.summary_of(link)?.first_key
+            } else {
+                index.into()
+            };
+            if start > *self.bounds.start() {
+                break;
+            }
+            (first, first_index) = (nth, index);
+            index += level.count_of(link)?;
+        }
+        let mut failure = Ok(());
+        let links = page.parse().skip(first).map_while(|place| {
+            let link = place.and_then(|place| Link::decode(&page.bytes[place]));
+            Some((
+                level.height - 1,
+                Source::Row(link.map_err(|error| failure = Err(error)).ok()?),
+            ))
+        });
+        self.add_selected(first_index, links);
+        failure
     }
 
     /// A binary search: how many of a page's elements, from the first on, have a key or index that `holds`.
@@ -215,7 +247,7 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
         let (mut low, mut high) = (0, places.len());
         while low < high {
             let middle = low.midpoint(high);
-            match holds(self.position_of((&page.bytes, places[middle].clone()), index + middle as u64)?) {
+            match holds(self.position_of(&page.bytes[places[middle].clone()], index + middle as u64)?) {
                 true => low = middle + 1,
                 false => high = middle,
             }
@@ -224,13 +256,9 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
     }
 
     /// The key or the index of an element, whichever the selection uses.
-    pub(super) fn position_of(
-        &self,
-        (bytes, place): (&Bytes, Range<usize>),
-        index: u64,
-    ) -> Result<u128, EngineError> {
+    pub(super) fn position_of(&self, element: &[u8], index: u64) -> Result<u128, EngineError> {
         Ok(match self.is_by_key {
-            true => (self.describe)(bytes, place)?.0,
+            true => (self.describe)(element)?.0,
             false => index.into(),
         })
     }

@@ -100,7 +100,7 @@ impl<'k, 't, 'v> Side<'k, 't, 'v> {
         {
             for (nth, place) in leaf.places.into_iter().enumerate().rev() {
                 let position =
-                    (self.cursor).position_of((&leaf.bytes, place.clone()), leaf.index + nth as u64)?;
+                    (self.cursor).position_of(&leaf.bytes[place.clone()], leaf.index + nth as u64)?;
                 (self.elements).push((position + u128::from(self.offset), leaf.bytes.slice(place)));
             }
         }

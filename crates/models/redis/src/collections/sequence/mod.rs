@@ -25,9 +25,10 @@ mod check;
 mod cursor;
 mod differences;
 mod edit;
+mod editor;
 mod page;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use quorate_proto::encode_number;
 use quorate_storage::engine::EngineError;
 
@@ -36,7 +37,7 @@ use self::page::{Describe, Page, Summary, damaged};
 pub(crate) use check::RowReader;
 pub(crate) use cursor::{Cursor, Selection};
 pub(crate) use differences::visit_differences;
-pub(crate) use edit::SHARED_BYTES_MAX;
+pub(crate) use editor::SHARED_BYTES_MAX;
 pub(crate) use page::{encode_key, take_key, take_number};
 
 /// More heights than this mean damage: each multiplies the length by more than ten.
@@ -67,16 +68,19 @@ impl Sequence {
         }
     }
 
-    /// Reads what [`Sequence::encode`] writes, and moves `at` behind it.
-    pub(crate) fn decode(from: &Bytes, at: &mut usize, describe: Describe) -> Result<Self, EngineError> {
-        let heights = take_number(from, at)?;
+    /// Takes what [`Sequence::encode`] writes off the front of `from`.
+    pub(crate) fn take(from: &mut Bytes, describe: Describe) -> Result<Self, EngineError> {
+        let rest = &mut &from[..];
+        let heights = take_number(rest)?;
         if heights > HEIGHTS_MAX {
             return Err(damaged());
         }
         let mut ends = Vec::with_capacity(heights as usize);
         for _ in 0..heights {
-            ends.push([Page::decode_inline(from, at)?, Page::decode_inline(from, at)?]);
+            ends.push([Page::take_inline(from, rest)?, Page::take_inline(from, rest)?]);
         }
+        let read = from.len() - rest.len();
+        from.advance(read);
         Ok(Self { ends, describe })
     }
 
@@ -112,7 +116,7 @@ impl Sequence {
     /// About how many rows it has.
     pub(crate) fn row_count(&self) -> u64 {
         let Summary { count, bytes, .. } = self.summary();
-        count.min((bytes + count) / edit::LEAF_BYTES as u64)
+        count.min((bytes + count) / editor::LEAF_BYTES as u64)
     }
 
     fn summary(&self) -> Summary {

@@ -7,8 +7,8 @@
 //! summary:  elements, their bytes, key of the first in two halves
 //! ```
 //!
-//! A page is stored in the row whose name is its number. If it has only one element, the row is that element, without a length.
-//! So a long element is never copied to be stored or read.
+//! A page is stored in the row whose name is its number. If it has only one element, the row is *bare*: that element, without a
+//! length. So a long element is never copied to be stored or read.
 
 use std::ops::Range;
 
@@ -16,15 +16,18 @@ use bytes::Bytes;
 use quorate_proto::{element_at, encode_element, encode_number, number_at};
 use quorate_storage::engine::EngineError;
 
+use super::End;
 use crate::collections::Rows;
 use crate::keys::Keys;
 use crate::layout::malformed;
 
-/// Tells the key of the element at this place of a buffer, and how many of its bytes are the client's.
-pub(crate) type Describe = fn(&Bytes, Range<usize>) -> Result<(u128, u64), EngineError>;
+/// Tells an element's key, and how many of its bytes are the client's.
+pub(crate) type Describe = fn(&[u8]) -> Result<(u128, u64), EngineError>;
 
-/// Reading a page is charged as one more row for so many of its items.
-const ITEMS_PER_ROW: usize = 16;
+/// Reading a page is charged as one more row for so many of its elements.
+const ELEMENTS_PER_ROW: u64 = 16;
+/// Towards the size of a page, its elements count as at least this long on average. That bounds their number.
+const ELEMENT_BYTES_MIN: usize = 8;
 
 /// What is known about some consecutive elements without reading them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -43,39 +46,134 @@ pub(super) struct Link {
     pub(super) stamp: u64,
 }
 
-/// A page in memory.
+/// A page in memory. While it is being changed, it may have any size.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Page {
     pub(super) summary: Summary,
     pub(super) bytes: Bytes,
-    /// Whether `bytes` is the only element, without a length.
     is_bare: bool,
 }
 
-impl Summary {
-    /// The summary of one item of a page of this height.
-    pub(super) fn of_item(
-        (buffer, place): (&Bytes, Range<usize>),
-        height: usize,
-        describe: Describe,
-    ) -> Result<Self, EngineError> {
-        if height > 0 {
-            return Ok(Link::decode(buffer, place.start)?.summary);
+/// How to read the items of a page.
+#[derive(Clone, Copy)]
+pub(super) struct Level {
+    pub(super) height: usize,
+    pub(super) describe: Describe,
+}
+
+impl Level {
+    pub(super) fn summary_of(self, mut item: &[u8]) -> Result<Summary, EngineError> {
+        if self.height > 0 {
+            return Summary::take(&mut item);
         }
-        let (first_key, bytes) = describe(buffer, place)?;
-        Ok(Self {
+        let (first_key, bytes) = (self.describe)(item)?;
+        Ok(Summary {
             count: 1,
             bytes,
             first_key,
         })
     }
 
-    pub(super) fn of_items(items: &[Bytes], height: usize, describe: Describe) -> Result<Self, EngineError> {
-        items.iter().try_fold(Self::default(), |sum, item| {
-            Ok(sum.followed_by(Self::of_item((item, 0..item.len()), height, describe)?))
+    /// The number of elements in an item. This is faster than its summary.
+    #[inline]
+    pub(super) fn count_of(self, mut item: &[u8]) -> Result<u64, EngineError> {
+        if self.height == 0 {
+            Ok(1)
+        } else {
+            take_number(&mut item)
+        }
+    }
+
+    pub(super) fn sum<'i>(self, mut items: impl Iterator<Item = &'i [u8]>) -> Result<Summary, EngineError> {
+        items.try_fold(Summary::default(), |sum, item| {
+            Ok(sum.followed_by(self.summary_of(item)?))
         })
     }
 
+    /// The size by which a page is split.
+    pub(super) fn size_of(self, page: &Page) -> usize {
+        let elements = if self.height == 0 {
+            page.summary.count as usize
+        } else {
+            0
+        };
+        page.bytes.len().max(elements * ELEMENT_BYTES_MIN)
+    }
+
+    pub(super) fn size_of_item(self, item: &[u8]) -> usize {
+        ELEMENT_BYTES_MIN.max(item.len() + 1)
+    }
+
+    pub(super) fn below(self) -> Self {
+        Self {
+            height: self.height - 1,
+            ..self
+        }
+    }
+
+    /// A page with these items.
+    pub(super) fn page_of(self, items: &[Bytes]) -> Result<Page, EngineError> {
+        let mut bytes = Vec::with_capacity(items.iter().map(|item| item.len() + 2).sum());
+        items.iter().for_each(|item| encode_element(&mut bytes, item));
+        Ok(Page::new(
+            self.sum(items.iter().map(|item| &item[..]))?,
+            bytes.into(),
+        ))
+    }
+
+    /// The page with these bytes, which has what `whole` had, less `removed` and with `added`.
+    pub(super) fn changed_page(
+        self,
+        bytes: Bytes,
+        [whole, removed, added]: [Summary; 3],
+    ) -> Result<Page, EngineError> {
+        let left = |field: fn(Summary) -> u64| {
+            (field(whole) + field(added))
+                .checked_sub(field(removed))
+                .ok_or_else(damaged)
+        };
+        let first = element_at(&bytes, 0)
+            .map(|place| self.summary_of(&bytes[place]))
+            .transpose()?;
+        let summary = Summary {
+            count: left(|of| of.count)?,
+            bytes: left(|of| of.bytes)?,
+            first_key: first.unwrap_or_default().first_key,
+        };
+        (first.is_some() == (summary.count > 0))
+            .then(|| Page::new(summary, bytes))
+            .ok_or_else(damaged)
+    }
+
+    /// Divides a page into the items at an end that fit into `size`, but at least one, and the others.
+    pub(super) fn split(self, page: &Page, end: End, mut size: usize) -> Result<(Page, Page), EngineError> {
+        let places = page.places(self.height)?;
+        let fits = |place: &&Range<usize>| {
+            let left = size.checked_sub(self.size_of_item(&page.bytes[(*place).clone()]));
+            left.inspect(|left| size = *left).is_some()
+        };
+        let (before, after) = match end {
+            End::Left => places.split_at(places.iter().take_while(fits).count().max(1).min(places.len())),
+            End::Right => places.split_at(
+                places
+                    .len()
+                    .saturating_sub(places.iter().rev().take_while(fits).count().max(1)),
+            ),
+        };
+        let border = before.last().map_or(0, |place| place.end);
+        let (left, right) = (page.bytes.slice(..border), page.bytes.slice(border..));
+        let (places, outer, inner) = if end == End::Left {
+            (before, left, right)
+        } else {
+            (after, right, left)
+        };
+        let summary = self.sum(places.iter().map(|place| &page.bytes[place.clone()]))?;
+        let inner = self.changed_page(inner, [page.summary, summary, Summary::default()])?;
+        Ok((Page::new(summary, outer), inner))
+    }
+}
+
+impl Summary {
     pub(super) fn followed_by(self, next: Self) -> Self {
         Self {
             count: self.count + next.count,
@@ -84,11 +182,12 @@ impl Summary {
         }
     }
 
-    fn decode(from: &Bytes, at: &mut usize) -> Result<Self, EngineError> {
+    #[inline]
+    fn take(from: &mut &[u8]) -> Result<Self, EngineError> {
         Ok(Self {
-            count: take_number(from, at)?,
-            bytes: take_number(from, at)?,
-            first_key: take_key(from, at)?,
+            count: take_number(from)?,
+            bytes: take_number(from)?,
+            first_key: take_key(from)?,
         })
     }
 
@@ -100,21 +199,25 @@ impl Summary {
 }
 
 impl Link {
-    pub(super) fn decode(from: &Bytes, mut at: usize) -> Result<Self, EngineError> {
-        let (summary, number) = (Summary::decode(from, &mut at)?, take_number(from, &mut at)?);
+    pub(super) fn decode(mut item: &[u8]) -> Result<Self, EngineError> {
+        let (summary, number) = (Summary::take(&mut item)?, take_number(&mut item)?);
         Ok(Self {
             summary,
             number,
-            stamp: number.wrapping_add(take_number(from, &mut at)?),
+            stamp: number.wrapping_add(take_number(&mut item)?),
         })
     }
 
-    pub(super) fn encoded(&self) -> Bytes {
+    /// A page with only this link.
+    pub(super) fn into_page(self) -> Page {
+        // The first byte is for the length, which is at most 60.
         let mut out = Vec::with_capacity(32);
+        out.push(0);
         self.summary.encode(&mut out);
         encode_number(&mut out, self.number);
-        encode_number(&mut out, self.stamp - self.number);
-        out.into()
+        encode_number(&mut out, self.stamp.wrapping_sub(self.number));
+        out[0] = out.len() as u8 - 1;
+        Page::new(self.summary, out.into())
     }
 
     /// Reads the page, which has this height.
@@ -124,11 +227,11 @@ impl Link {
         keys: &Keys<'_, '_>,
         height: usize,
     ) -> Result<Page, EngineError> {
-        let bytes = rows.get(keys, &name_of(self.number))?.ok_or_else(damaged)?;
+        let row = rows.get(keys, &name_of(self.number))?.ok_or_else(damaged)?;
         if height == 0 {
-            keys.txn.charge(self.summary.count / ITEMS_PER_ROW as u64)?;
+            keys.txn.charge(self.summary.count / ELEMENTS_PER_ROW)?;
         }
-        Ok(self.page_in(bytes, height))
+        Ok(self.page_in(row, height))
     }
 
     /// The page, given its row.
@@ -136,14 +239,13 @@ impl Link {
         Page {
             summary: self.summary,
             bytes: row,
-            is_bare: is_bare(height, self.summary),
+            is_bare: height == 0 && self.summary.count == 1,
         }
     }
 }
 
 impl Page {
-    /// A page for the key's own row.
-    pub(super) fn inline(summary: Summary, bytes: Bytes) -> Self {
+    fn new(summary: Summary, bytes: Bytes) -> Self {
         Self {
             summary,
             bytes,
@@ -151,16 +253,19 @@ impl Page {
         }
     }
 
-    /// Reads what [`Page::encode_inline`] writes.
-    pub(super) fn decode_inline(from: &Bytes, at: &mut usize) -> Result<Self, EngineError> {
-        let place = element_at(from, *at).ok_or_else(damaged)?;
-        *at = place.end;
-        if place.is_empty() {
+    /// Reads what [`Page::encode_inline`] writes. `from` is a part of `payload`.
+    #[inline]
+    pub(super) fn take_inline(payload: &Bytes, from: &mut &[u8]) -> Result<Self, EngineError> {
+        let place = element_at(from, 0).ok_or_else(damaged)?;
+        let bytes = &from[place.clone()];
+        *from = &from[place.end..];
+        if bytes.is_empty() {
             return Ok(Self::default());
         }
-        Ok(Self::inline(Summary::decode(from, at)?, from.slice(place)))
+        Ok(Self::new(Summary::take(from)?, payload.slice_ref(bytes)))
     }
 
+    /// Appends the page for the key's own row.
     pub(super) fn encode_inline(&self, out: &mut Vec<u8>) {
         encode_element(out, &self.bytes);
         if !self.is_empty() {
@@ -172,17 +277,42 @@ impl Page {
         self.summary.count == 0
     }
 
-    /// Where its items lie in its bytes.
+    /// Joins another page to this one, on the side of `end`. Neither may be bare.
+    pub(super) fn with(self, end: End, outer: Self) -> Self {
+        let (first, second) = if end == End::Left {
+            (outer, self)
+        } else {
+            (self, outer)
+        };
+        match (first.is_empty(), second.is_empty()) {
+            (true, _) => second,
+            (_, true) => first,
+            _ => Self::new(
+                first.summary.followed_by(second.summary),
+                [first.bytes, second.bytes].concat().into(),
+            ),
+        }
+    }
+
+    /// Where its items lie in its bytes, as they are parsed. It must not be bare.
+    #[inline]
+    pub(super) fn parse(&self) -> impl Iterator<Item = Result<Range<usize>, EngineError>> {
+        let mut at = 0;
+        std::iter::from_fn(move || {
+            let place = (at < self.bytes.len()).then(|| element_at(&self.bytes, at))?;
+            at = place.as_ref().map_or(usize::MAX, |place| place.end);
+            Some(place.ok_or_else(damaged))
+        })
+    }
+
+    /// Where all its items lie in its bytes.
     pub(super) fn places(&self, height: usize) -> Result<Vec<Range<usize>>, EngineError> {
         if self.is_bare {
             return Ok(Vec::from_iter(Some(0..self.bytes.len())));
         }
         let mut places = Vec::with_capacity((self.summary.count as usize).min(self.bytes.len() / 8 + 1));
-        let mut at = 0;
-        while at < self.bytes.len() {
-            let place = element_at(&self.bytes, at).ok_or_else(damaged)?;
-            at = place.end;
-            places.push(place);
+        for place in self.parse() {
+            places.push(place?);
         }
         let is_whole = height > 0 || places.len() as u64 == self.summary.count;
         is_whole.then_some(places).ok_or_else(damaged)
@@ -192,32 +322,11 @@ impl Page {
         let places = self.places(height)?.into_iter();
         Ok(places.map(|place| self.bytes.slice(place)).collect())
     }
-}
 
-fn is_bare(height: usize, summary: Summary) -> bool {
-    height == 0 && summary.count == 1
-}
-
-/// The row of a page with these items.
-pub(super) fn row_of(items: &[Bytes], height: usize, summary: Summary) -> Bytes {
-    match items {
-        [element] if is_bare(height, summary) => element.clone(),
-        _ => joined(&[], items, &[]),
+    /// The first item of a page of links.
+    pub(super) fn first_link(&self) -> Result<Link, EngineError> {
+        Link::decode(&self.bytes[element_at(&self.bytes, 0).ok_or_else(damaged)?])
     }
-}
-
-/// Encodes items between others that are encoded already.
-pub(super) fn joined(before: &[u8], items: &[Bytes], after: &[u8]) -> Bytes {
-    /// The length of an item that shares its page takes one or two bytes.
-    const ONE_BYTE_LENGTHS: usize = 128;
-    let encoded = |item: &Bytes| 1 + usize::from(item.len() >= ONE_BYTE_LENGTHS) + item.len();
-    let mut out = Vec::with_capacity(before.len() + items.iter().map(encoded).sum::<usize>() + after.len());
-    out.extend_from_slice(before);
-    for item in items {
-        encode_element(&mut out, item);
-    }
-    out.extend_from_slice(after);
-    out.into()
 }
 
 /// The name of a page's row. Its first byte is zero, which no other row of a list or a stream has.
@@ -230,17 +339,17 @@ pub(crate) fn encode_key(out: &mut Vec<u8>, key: u128) {
     encode_number(out, key as u64);
 }
 
-/// Reads what [`encode_key`] writes, and moves `at` behind it.
+/// Takes what [`encode_key`] writes off the front.
 #[inline]
-pub(crate) fn take_key(from: &Bytes, at: &mut usize) -> Result<u128, EngineError> {
-    Ok(u128::from(take_number(from, at)?) << 64 | u128::from(take_number(from, at)?))
+pub(crate) fn take_key(from: &mut &[u8]) -> Result<u128, EngineError> {
+    Ok(u128::from(take_number(from)?) << 64 | u128::from(take_number(from)?))
 }
 
-/// Reads a varint, and moves `at` behind it.
-#[inline]
-pub(crate) fn take_number(from: &Bytes, at: &mut usize) -> Result<u64, EngineError> {
-    let (number, end) = number_at(from, *at).ok_or_else(damaged)?;
-    *at = end;
+/// Takes a varint off the front.
+#[inline(always)]
+pub(crate) fn take_number(from: &mut &[u8]) -> Result<u64, EngineError> {
+    let (number, end) = number_at(from, 0).ok_or_else(damaged)?;
+    *from = &from[end..];
     Ok(number)
 }
 

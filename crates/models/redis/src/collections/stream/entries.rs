@@ -9,7 +9,7 @@
 //! packed entry:  milliseconds, number and ordinal as varints, then the fields
 //! ```
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use bytes::{Buf as _, Bytes};
 use quorate_proto::encode_number;
@@ -48,22 +48,22 @@ fn pack(mark: Mark, fields: &[u8]) -> Bytes {
     entry.into()
 }
 
-/// Reads the mark of the packed entry at `at`, and moves `at` to its fields.
-fn take_mark(from: &Bytes, at: &mut usize) -> Result<Mark, EngineError> {
-    let (id, ordinal) = (Id(take_key(from, at)?), take_number(from, at)?);
+/// Takes the mark off the front of a packed entry, which leaves its fields.
+#[inline]
+fn take_mark(entry: &mut &[u8]) -> Result<Mark, EngineError> {
+    let (id, ordinal) = (Id(take_key(entry)?), take_number(entry)?);
     Ok(Mark { id, ordinal })
 }
 
 pub(super) fn unpack(mut entry: Bytes) -> Result<(Mark, Bytes), EngineError> {
-    let mut at = 0;
-    let mark = take_mark(&entry, &mut at)?;
-    entry.advance(at);
+    let fields = &mut &entry[..];
+    let (mark, read) = (take_mark(fields)?, entry.len() - fields.len());
+    entry.advance(read);
     Ok((mark, entry))
 }
 
-fn describe(page: &Bytes, Range { mut start, end }: Range<usize>) -> Result<(u128, u64), EngineError> {
-    let mark = take_mark(page, &mut start)?;
-    Ok((mark.id.0, end.saturating_sub(start) as u64))
+fn describe(mut entry: &[u8]) -> Result<(u128, u64), EngineError> {
+    Ok((take_mark(&mut entry)?.id.0, entry.len() as u64))
 }
 
 impl Default for Entries {
@@ -81,12 +81,7 @@ impl Entries {
     pub(super) fn decode(table: &Table, from: &mut Decoder) -> Result<Self, EngineError> {
         let (mut packed, mut last_packed) = (Sequence::new(describe), Id::ZERO);
         if table.packs_entries() {
-            let mut at = 0;
-            (packed, last_packed) = (
-                Sequence::decode(&from.0, &mut at, describe)?,
-                Id(take_key(&from.0, &mut at)?),
-            );
-            from.0.advance(at);
+            (packed, last_packed) = (Sequence::take(&mut from.0, describe)?, from.id()?);
         }
         let queue = Queue::decode(vec![ENTRY], from)?;
         Ok(Self {
@@ -99,7 +94,7 @@ impl Entries {
     pub(super) fn encode(&self, table: &Table, out: &mut Vec<u8>) {
         if table.packs_entries() {
             self.packed.encode(out);
-            encode_key(out, self.last_packed.0);
+            out.extend_from_slice(&self.last_packed.bytes());
         }
         self.queue.encode(out);
     }

@@ -43,10 +43,13 @@ pub(super) fn put_value(
         Kind::List => {
             let list = List::decode(payload, slot)?;
             put_length(out, list.len());
-            for element in list.range(keys, 0..list.len(), Order::Ascending) {
-                put_string(out, &element?);
-                drain(out)?;
-            }
+            let mut drained = Ok(());
+            list.visit(keys, (0..list.len(), Order::Ascending), |element| {
+                put_string(out, element);
+                drained = drain(out);
+                drained.is_ok()
+            })?;
+            drained?;
         }
         Kind::Set => {
             let members = Set::decode(payload, slot)?.0;
