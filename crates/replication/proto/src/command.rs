@@ -8,7 +8,7 @@
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, Wire, bytes_len, only, put_varint, varint_len};
-use crate::op::TAG_SPLIT;
+use crate::op::{TAG_MERGE, TAG_SPLIT};
 use crate::{Format, Op, Publication, Run, SessionWrite, SetExpiry, Work};
 
 /// What a log entry carries: one write, and the times that applying it needs, so that every replica gets the same
@@ -184,6 +184,12 @@ pub fn stamp_of(source: &[u8]) -> Option<u64> {
 pub fn is_split(source: &[u8]) -> bool {
     // A split never has a session.
     fields_at(source, TAG_SPLIT).is_some()
+}
+
+/// Like [`is_split`], for a step of a merge.
+#[must_use]
+pub fn is_merge_step(source: &[u8]) -> bool {
+    fields_at(source, TAG_MERGE).is_some()
 }
 
 /// Where the fields of an encoded [`Command`]'s operation begin, if it has this tag and no session.

@@ -90,7 +90,7 @@ pub use clients::{
 };
 pub use coalesced_heartbeat::CoalescedHeartbeat;
 pub use codec::{DecodeError, DecodeProblem, LeftOut, number_at};
-pub use command::{COMMAND_VERSION, Command, is_split, stamp_of};
+pub use command::{COMMAND_VERSION, Command, is_merge_step, is_split, stamp_of};
 pub use control::{
     ControlCommand, ControlQuery, FirstState, IDS_MAX, ShardLookup, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX,
 };

@@ -23,6 +23,8 @@ use crate::{
 
 /// The tag byte of [`Op::Split`].
 pub(crate) const TAG_SPLIT: u8 = 16;
+/// The tag byte of [`Op::Merge`].
+pub(crate) const TAG_MERGE: u8 = 212;
 /// The tag byte of [`Op::Run`].
 const TAG_RUN: u8 = 19;
 const TAG_SWEEP_ELEMENTS: u8 = 20;
@@ -244,7 +246,7 @@ wire! {
         Split(Box<Split>) = TAG_SPLIT,
         /// A step of a merge with a neighbor. Answers Ok, or an error if it has no effect. Proposed by the shard's leader
         /// only.
-        Merge(MergeStep) = 212,
+        Merge(MergeStep) = TAG_MERGE,
         /// Like [`Op::Settle`], for a write at this address of an ordered key space or of a database.
         SettleAt(Address) = 56,
         /// The leader records how far it has converted the shard's large keys to their new encodings. From the first

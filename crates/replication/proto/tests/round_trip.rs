@@ -43,6 +43,7 @@ fn a_split_is_found_in_entries_of_every_version() {
             command.behind_ms = behind_ms;
             let bytes = command.encode_to_bytes();
             assert_eq!(is_split(&bytes), matches!(op, Op::Split(_)), "{command:?}");
+            assert_eq!(is_merge_step(&bytes), matches!(op, Op::Merge(_)), "{command:?}");
             let is_first_version = behind_ms.is_none() && !ops_on_data_types().contains(op);
             assert_eq!(bytes[0] == Format::First as u8, is_first_version, "{command:?}");
         }

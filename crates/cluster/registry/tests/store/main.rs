@@ -14,6 +14,7 @@ mod compaction;
 mod converting;
 mod creation;
 mod deadlines;
+mod deferral;
 mod deferred;
 mod early_answers;
 mod epochs;

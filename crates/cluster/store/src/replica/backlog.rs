@@ -19,6 +19,10 @@ use crate::pending::jobs::Awaited;
 #[derive(Default)]
 pub(crate) struct Backlog {
     pub(crate) entries: VecDeque<Entry>,
+    /// The entries up to this index are due. A follower defers the later ones (A16).
+    pub(super) due_through: Index,
+    /// The size of those later entries.
+    pub(super) deferred_bytes: usize,
     /// While a job applies entries, nothing else changes the shard's rows (A2).
     job: Option<Box<Running>>,
     /// Whether the shard is in the store's `ApplyQueue`.
@@ -68,10 +72,20 @@ impl Backlog {
         self.is_full
     }
 
-    /// Whether there are entries to apply and no job is still running.
+    #[inline]
+    pub(crate) fn has_due(&self) -> bool {
+        self.first().is_some_and(|first| first.index <= self.due_through)
+    }
+
+    #[inline]
+    pub(crate) fn has_deferred(&self) -> bool {
+        (self.entries.back()).is_some_and(|last| last.index > self.due_through)
+    }
+
+    /// Whether entries are due and no job is still running.
     #[inline]
     pub(crate) fn can_go_on(&self) -> bool {
-        !self.is_empty() && self.job.as_ref().is_none_or(|job| job.result.has_ended())
+        self.has_due() && self.job.as_ref().is_none_or(|job| job.result.has_ended())
     }
 
     #[inline]
@@ -80,7 +94,7 @@ impl Backlog {
     }
 
     #[inline]
-    pub(crate) fn add(&mut self, entries: Vec<Entry>) {
+    pub(super) fn add(&mut self, entries: Vec<Entry>) {
         if self.entries.is_empty() {
             self.entries = entries.into();
         } else {
@@ -102,7 +116,7 @@ impl Backlog {
         self.entries.range(..count).for_each(observe);
         if count == self.entries.len() {
             self.entries.clear();
-            self.is_full = false;
+            (self.is_full, self.deferred_bytes) = (false, 0);
             buffers.reuse_entries(std::mem::take(&mut self.entries).into());
         } else {
             self.entries.drain(..count);

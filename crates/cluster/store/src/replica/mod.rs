@@ -19,6 +19,7 @@
 //! | `reads` | decides whether a read is served under the lease or needs a read index (rules R) |
 //! | `persist`, `log_durability` | append to the Raft log, and track what log compaction may remove |
 //! | `backlog` | committed entries that are not applied yet |
+//! | `deferral` | lets a follower apply them in batches |
 //! | `execute`, `operations`, `split` | compute the rows that entries and splits write, on any thread |
 //! | `execute_ahead` | executes uncommitted entries, for a model that runs requests before it proposes them |
 //! | `merge`, `merge_plan` | applies the steps of a merge, keeps the leader's plan, and computes the merged shard's first state (rules F) |
@@ -47,6 +48,7 @@ pub(crate) mod apply;
 pub(crate) mod apply_job;
 pub(crate) mod backlog;
 pub(crate) mod consensus;
+mod deferral;
 mod description;
 pub(crate) mod detached;
 mod early_answers;

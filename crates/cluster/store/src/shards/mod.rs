@@ -22,6 +22,7 @@ use quorate_request::{Address, COORDINATOR_SLOT, OnDemand, Span, Unsplittable};
 use quorate_storage::{ShardId, StoreId};
 
 use crate::api::{ClientRequest, Refusal, Target};
+use crate::host::Host;
 use crate::model::Models;
 use crate::outage::Outage;
 use crate::records::descriptor::Descriptor;
@@ -104,6 +105,17 @@ impl Shards {
     pub(crate) fn get(&self, shard: ShardId) -> Option<&Replica> {
         self.find(shard)
             .map(|replica_index| &self.replicas[replica_index])
+    }
+
+    /// Has a shard's replica apply its deferred entries in this turn, because something waits for them (A16).
+    pub(crate) fn end_deferral(&mut self, host: &mut Host, shard: ShardId) {
+        if let Some(replica_index) = self.find(shard) {
+            let replica = &mut self.replicas[replica_index];
+            if replica.backlog.has_deferred() {
+                replica.mark_dirty(host);
+            }
+            replica.end_deferral();
+        }
     }
 
     /// The tombstone of a replica that was removed from this store.

@@ -266,7 +266,28 @@ impl Snapshots {
             since: host.ticks(),
         };
         self.waiting.insert(key, waiting);
+        shards.end_deferral(host, request.shard);
         self.send_if_ready(host, shards, key)
+    }
+
+    /// Whether a requested snapshot waits for the replica of this shard.
+    #[inline]
+    pub(crate) fn awaits(&self, shard: ShardId) -> bool {
+        self.waiting.keys().any(|(of, _)| *of == shard)
+    }
+
+    /// Called when a replica has applied entries.
+    #[inline]
+    pub(crate) fn applied(
+        &mut self,
+        host: &mut Host,
+        shards: &mut Shards,
+        shard: ShardId,
+    ) -> Result<(), StoreError> {
+        if self.awaits(shard) {
+            self.waiting_tick(host, shards)?;
+        }
+        Ok(())
     }
 
     /// Begins requested snapshots once enough is applied, and refuses those that have waited too long.

@@ -89,6 +89,22 @@ impl Store {
         })
     }
 
+    /// Queues a replica to apply its committed entries, unless it may defer them and nothing waits for them (A16).
+    #[inline]
+    pub(super) fn schedule_apply(&mut self, replica_index: usize) {
+        let replica = &mut self.shards[replica_index];
+        let shard = replica.descriptor().shard;
+        if replica.backlog.has_deferred()
+            && (!replica.may_defer(&self.host)
+                || self.follower_reads.awaits(shard)
+                || self.read_queue.has_long_polls(shard)
+                || self.snapshots.awaits(shard))
+        {
+            replica.end_deferral();
+        }
+        self.to_apply.offer(replica);
+    }
+
     /// Takes a replica's next step. Returns its work in rows.
     fn apply_step(
         &mut self,
@@ -317,6 +333,7 @@ impl Store {
         if is_coordinator {
             self.tell_worker_model(times, WorkerEvent::CoordinatorApplied(shard))?;
         }
+        self.snapshots.applied(&mut self.host, &mut self.shards, shard)?;
         self.collect_log(replica_index);
         // Usually nothing follows, and scheduling the replica again would be wasted.
         let replica = &mut self.shards[replica_index];

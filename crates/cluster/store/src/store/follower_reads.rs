@@ -39,6 +39,8 @@ const TIMEOUT_TICKS: u64 = 3;
 pub(super) struct FollowerReads {
     /// The reads that came in this turn.
     new: Vec<FollowerRead>,
+    /// Those of them that may be stale. They are served once the turn has applied its entries.
+    stale: Vec<FollowerRead>,
     /// The batches of each shard, oldest first. No queue is empty.
     waiting: BTreeMap<ShardId, VecDeque<Batch>>,
     /// The requests for a read index that are under way.
@@ -78,21 +80,22 @@ impl FollowerReads {
 
     #[inline]
     pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || !self.stale.is_empty()
     }
 
-    /// Serves the stale reads of this turn. Returns the requests for the read indexes of the others.
-    pub(super) fn begin(
-        &mut self,
-        context: &mut ReadContext<'_>,
-        queue: &mut ReadQueue,
-        times: Times,
-    ) -> Result<Vec<ClientRequest>, EngineError> {
+    /// Whether reads wait for the replica of this shard.
+    #[inline]
+    pub(super) fn awaits(&self, shard: ShardId) -> bool {
+        self.waiting.contains_key(&shard)
+    }
+
+    /// Takes the reads of this turn. Returns the requests for their read indexes.
+    pub(super) fn begin(&mut self, host: &mut Host, shards: &mut Shards, times: Times) -> Vec<ClientRequest> {
         let mut by_shard: BTreeMap<ShardId, Vec<FollowerRead>> = BTreeMap::new();
         for read in std::mem::take(&mut self.new) {
+            shards.end_deferral(host, read.shard);
             if read.may_be_stale {
-                let (served, since_us) = (serve(context, &read, times.wall_ms)?, times.mono_us);
-                queue.submit(context, times, Reader::Follower { read, since_us }, served);
+                self.stale.push(read);
             } else {
                 by_shard.entry(read.shard).or_default().push(read);
             }
@@ -104,15 +107,15 @@ impl FollowerReads {
             self.waiting.entry(shard).or_default().push_back(Batch {
                 request: id,
                 asked_us: times.mono_us,
-                until_tick: context.host.ticks() + TIMEOUT_TICKS,
+                until_tick: host.ticks() + TIMEOUT_TICKS,
                 index: None,
                 reads,
             });
             let body = ForwardBody::Read(Query::ReadIndex);
-            let timeout_ms = (TIMEOUT_TICKS * context.host.options.tick_us / 1000) as u32;
+            let timeout_ms = (TIMEOUT_TICKS * host.options.tick_us / 1000) as u32;
             ClientRequest::own(id, Target::Shard(shard), body, timeout_ms)
         };
-        Ok(by_shard.into_iter().map(ask).collect())
+        by_shard.into_iter().map(ask).collect()
     }
 
     /// Takes the outcome of a request for a read index.
@@ -152,14 +155,18 @@ impl FollowerReads {
         Ok(())
     }
 
-    /// Serves the reads whose index is applied, and sends those that have waited too long to the leader. R7: both happen
-    /// in the order of arrival.
+    /// Serves the stale reads and those whose index is applied, and sends those that have waited too long to the leader. R7:
+    /// both happen in the order of arrival.
     pub(super) fn serve_applied(
         &mut self,
         context: &mut ReadContext<'_>,
         queue: &mut ReadQueue,
         times: Times,
     ) -> Result<(), EngineError> {
+        for read in std::mem::take(&mut self.stale) {
+            let (served, since_us) = (serve(context, &read, times.wall_ms)?, times.mono_us);
+            queue.submit(context, times, Reader::Follower { read, since_us }, served);
+        }
         for (shard, batches) in &mut self.waiting {
             while let Some(batch) = batches.front() {
                 let reached = context

@@ -29,6 +29,11 @@ impl LongPolls {
         self.0.is_empty()
     }
 
+    #[inline]
+    pub(super) fn has(&self, shard: ShardId) -> bool {
+        self.0.contains_key(&shard)
+    }
+
     pub(super) fn hold(
         &mut self,
         context: &mut ReadContext<'_>,
@@ -38,11 +43,13 @@ impl LongPolls {
     ) {
         // A job may have read the rows before the latest entries.
         match reader.shard().filter(|shard| is_unchanged(context, *shard, seen)) {
-            Some(shard) => self
-                .0
-                .entry(shard)
-                .or_default()
-                .push(Poll { reader, answer, seen }),
+            Some(shard) => {
+                self.0
+                    .entry(shard)
+                    .or_default()
+                    .push(Poll { reader, answer, seen });
+                context.shards.end_deferral(context.host, shard);
+            }
             None => reader.answer(context, Outcome::Done(answer)),
         }
     }

@@ -455,7 +455,11 @@ impl Store {
         replica.note_index(newest_index(&message.body));
         replica.note_leaders_commit(term, &message.body);
         let shard = replica.descriptor().shard;
+        let has_entries = matches!(&message.body, MessageBody::Append { entries, .. } if !entries.is_empty());
         replica.raft.step(message).map_err(StoreError::raft(shard))?;
+        if !has_entries {
+            replica.end_deferral(); // A16
+        }
         if is_from_leader && replica.raft.term() == term && replica.raft.leader() == Some(sender) {
             replica.lease.hear(term, envelope.sent_at_us, times.mono_us);
         }
@@ -479,7 +483,7 @@ fn is_ignored(host: &Host, times: Times, replica: &Replica, body: &MessageBody) 
     match body {
         // A5: the log would grow without bound. Heartbeats go on, and the leader sends these again.
         MessageBody::Append { .. } => {
-            replica.backlog.is_full() || host.is_short_of_memory && !replica.backlog.is_empty()
+            replica.backlog.is_full() || host.is_short_of_memory && replica.backlog.has_due()
         }
         // P3: the candidate may lack what this replica has lost.
         MessageBody::Vote { .. } | MessageBody::PreVote { .. } | MessageBody::TimeoutNow

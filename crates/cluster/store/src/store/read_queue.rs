@@ -327,6 +327,12 @@ impl ReadQueue {
         Ok(())
     }
 
+    /// Whether a read waits for the next change of this shard.
+    #[inline]
+    pub(super) fn has_long_polls(&self, shard: ShardId) -> bool {
+        self.long_polls.has(shard)
+    }
+
     /// Whether any read waits for an entry to be applied.
     pub(super) fn awaits_entries(&self) -> bool {
         !self.awaiting_write.is_empty() || !self.long_polls.is_empty()

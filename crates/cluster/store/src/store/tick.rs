@@ -1,4 +1,6 @@
 //! The store's periodic work: Raft ticks, timeouts, expiry, log compaction, and the timers of all other components.
+//!
+//! Codes such as A16 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Traffic, Unsplittable};
 
@@ -47,6 +49,7 @@ impl Store {
             }
             let (host, shards) = (&mut self.host, &mut self.shards);
             shards[replica_index].lag_tick(host.options.election_ticks, |store| host.peers.is_up(store));
+            shards[replica_index].end_deferral(); // A16
             shards[replica_index].backlog_tick(host);
             shards[replica_index].progress_tick(host, host.timeouts(times));
             shards[replica_index].forget_silent_leader(host);

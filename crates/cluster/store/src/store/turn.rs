@@ -26,8 +26,7 @@ impl Store {
     pub fn advance(&mut self, times: Times) -> Result<(), StoreError> {
         self.dispatch_ready(times)?;
         if self.follower_reads.has_new() {
-            let (mut context, queue, follower_reads) = self.read_context();
-            for request in follower_reads.begin(&mut context, queue, times)? {
+            for request in self.follower_reads.begin(&mut self.host, &mut self.shards, times) {
                 self.client(times, request)?;
             }
         }
@@ -73,7 +72,7 @@ impl Store {
             if awaits_log {
                 self.report_logged(times, replica_index)?;
             }
-            self.to_apply.offer(&mut self.shards[replica_index]);
+            self.schedule_apply(replica_index);
             if self.shards[replica_index].has_writes_behind_disk() {
                 self.answer_early(replica_index)?;
             }
@@ -138,7 +137,7 @@ impl Store {
         if let Some(work) = ready.apply
             && !work.entries.is_empty()
         {
-            self.shards[replica_index].backlog.add(work.entries);
+            self.shards[replica_index].add_committed(work.entries);
         }
         Ok(())
     }

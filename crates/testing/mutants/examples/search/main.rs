@@ -159,6 +159,7 @@ mod store {
     pub(crate) mod backlog;
     mod cluster;
     pub(crate) mod converting;
+    pub(crate) mod deferral;
     pub(crate) mod early_answers;
     pub(crate) mod fast_path;
     #[allow(unused_imports, reason = "its other tests are not compiled here")]
@@ -216,6 +217,7 @@ fn store_scenes() -> Vec<store::scene::Named> {
         store::archives::SCENES,
         store::full_disk::SCENES,
         store::backlog::SCENES,
+        store::deferral::SCENES,
     ]
     .concat()
 }

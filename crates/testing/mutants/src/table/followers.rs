@@ -10,7 +10,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "followers",
         check: "clients see a linearizable history",
         file: "crates/cluster/store/src/store/follower_reads.rs",
-        original: "if `read.may_be_stale` { let (served",
+        original: "if `read.may_be_stale` { self.stale",
         replacement: "true",
     },
     Mutant {
