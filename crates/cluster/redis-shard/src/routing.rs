@@ -89,8 +89,8 @@ mod tests {
             run: run.clone(),
         };
         for op in [
-            Op::Run(Box::new(run)),
-            Op::RunIn(Box::new(in_database)),
+            Op::Run(run.into()),
+            Op::RunIn(in_database.into()),
             Op::FlushDatabases,
         ] {
             assert_eq!(address_of_op(&question_about(&op).unwrap()), address_of_op(&op));

@@ -30,12 +30,10 @@ impl Commands {
     }
 
     pub(crate) fn are_all(&self) -> bool {
+        // Each call of a script asks this. Without a short circuit, the loop is vectorized.
         self.has_others
-            && self
-                .allowed
-                .iter()
-                .chain(self.own.values())
-                .all(|allowed| *allowed)
+            && self.allowed.iter().fold(true, |all, allowed| all & allowed)
+            && self.own.values().all(|allowed| *allowed)
     }
 
     pub(crate) fn allow(&self, name: &str, first_argument: &[u8]) -> bool {

@@ -108,10 +108,10 @@ fn a_comparison_in_an_old_log_is_still_refused() {
     client.ask(&mut store, "SELECT 1\r\nSET k 1");
     client.line("SET k 2");
     let mut request = client.take().remove(0);
-    let ForwardBody::Write(Op::RunIn(run_in)) = &mut request.body else {
+    let ForwardBody::Write(op @ Op::RunIn(_)) = &mut request.body else {
         panic!("{request:?}")
     };
-    run_in.run.commands[0].extend(["IFEQ".into(), "1".into()]);
+    op.run_mut().unwrap().commands[0].extend(["IFEQ".into(), "1".into()]);
     client.complete(&request, ClientOutcome::Done(store.answer(&request, 1)));
     assert_eq!(client.output(), "-ERR syntax error\r\n");
     assert_eq!(client.ask(&mut store, "GET k"), "$1\r\n1\r\n");

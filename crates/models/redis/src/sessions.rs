@@ -22,8 +22,8 @@ pub fn fingerprint(op: &Op) -> u64 {
 pub(crate) fn fingerprint_of_run(database: Option<u8>, run: &Run) -> u64 {
     let run = as_sent(run);
     quorate_model_common::sessions::fingerprint(&match database {
-        None => Op::Run(Box::new(run)),
-        Some(database) => Op::RunIn(Box::new(RunIn { database, run })),
+        None => Op::Run(run.into()),
+        Some(database) => Op::RunIn(RunIn { database, run }.into()),
     })
 }
 

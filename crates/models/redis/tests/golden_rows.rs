@@ -47,13 +47,16 @@ fn digest_of(templates: &[&str]) -> u64 {
             let template = templates[rng.below(templates.len() as u64) as usize];
             let mut words = words_of(template, &mut rng, members);
             commands::correct_as_of(&mut words, VERSION);
-            let op = Op::Run(Box::new(Run {
-                keys: Vec::new(),
-                commands: vec![words],
-                is_transaction: false,
-                watched: Vec::new(),
-                seed,
-            }));
+            let op = Op::Run(
+                Run {
+                    keys: Vec::new(),
+                    commands: vec![words],
+                    is_transaction: false,
+                    watched: Vec::new(),
+                    seed,
+                }
+                .into(),
+            );
             let mut txn = Txn::new(&engine);
             let Answer::Reply(reply) = apply(&mut txn, SPACE, 1, &mut generations, &op).unwrap() else {
                 panic!("{template} has no reply")

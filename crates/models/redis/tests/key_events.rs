@@ -77,8 +77,8 @@ impl Shard {
             seed: 0,
         };
         let op = match database {
-            0 => Op::Run(Box::new(run)),
-            _ => Op::RunIn(Box::new(RunIn { database, run })),
+            0 => Op::Run(run.into()),
+            _ => Op::RunIn(RunIn { database, run }.into()),
         };
         self.apply(now_ms, &op)
     }

@@ -187,7 +187,7 @@ fn restore_makes_chunks() {
         panic!("no dump");
     };
     let mut restore = op(0, "restore k 0 payload");
-    if let Op::Run(run) = &mut restore {
+    if let Some(run) = restore.run_mut() {
         run.commands[0][3] = dump;
     }
     view.run(1, &restore);

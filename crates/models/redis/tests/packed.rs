@@ -54,7 +54,7 @@ impl Shard {
             watched: Vec::new(),
             seed: 0,
         };
-        let Answer::Reply(reply) = self.apply(&Op::Run(Box::new(run))) else {
+        let Answer::Reply(reply) = self.apply(&Op::Run(run.into())) else {
             panic!("{line} has no reply")
         };
         reply.tokens().collect()
@@ -365,7 +365,7 @@ fn lrem_removes_more_elements_than_one_step_holds() {
 fn a_damaged_page_is_an_error() {
     let shard = long_list();
     let (start, end) = element_range(SPACE);
-    let op = Op::Run(Box::new(Run {
+    let op = Op::Run(std::sync::Arc::new(Run {
         keys: Vec::new(),
         commands: vec!["lrem k 0 element:199000".split(' ').map(Bytes::from).collect()],
         is_transaction: false,

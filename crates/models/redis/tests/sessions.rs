@@ -218,8 +218,8 @@ fn a_repeat_with_other_random_numbers_is_the_same_command() {
             seed,
         };
         match database {
-            0 => Op::Run(Box::new(run)),
-            database => Op::RunIn(Box::new(RunIn { database, run })),
+            0 => Op::Run(run.into()),
+            database => Op::RunIn(RunIn { database, run }.into()),
         }
     };
     let mut shard = Shard::new();

@@ -98,13 +98,16 @@ impl Shard {
 fn op_of(line: &str) -> Op {
     let mut args = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
     commands::correct(&mut args);
-    Op::Run(Box::new(Run {
-        keys: Vec::new(),
-        commands: vec![args],
-        is_transaction: false,
-        watched: Vec::new(),
-        seed: 0,
-    }))
+    Op::Run(
+        Run {
+            keys: Vec::new(),
+            commands: vec![args],
+            is_transaction: false,
+            watched: Vec::new(),
+            seed: 0,
+        }
+        .into(),
+    )
 }
 
 /// Repeats `pattern` `count` times, with a running number in place of `#`.

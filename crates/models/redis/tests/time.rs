@@ -507,7 +507,7 @@ fn t2_a_command_that_fails_leaves_no_expired_key_that_it_met() {
             watched: Vec::new(),
             seed: 0,
         };
-        let answer = view.run(at(20), &Op::Run(Box::new(run)));
+        let answer = view.run(at(20), &Op::Run(run.into()));
         assert!(format!("{answer:?}").contains("no such key"), "{answer:?}");
         assert_eq!(get_at(&view, 11), Read::Answer(Nil), "{command}");
         assert!(view.pairs.is_empty());

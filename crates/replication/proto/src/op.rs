@@ -6,6 +6,8 @@
 //!
 //! Codes such as T3 name rules in `docs/internals/rules.md`.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_raft::ReplicaId;
 use quorate_request::{Address, Unsplittable};
@@ -174,7 +176,7 @@ wire! {
         /// continue, or Nil after the last shard.
         ForgetSessionsAt(Address) = 49,
         /// Runs Redis commands on keys of database 0. This is how most commands are logged. Answers with their replies.
-        Run(Box<Run>) = TAG_RUN,
+        Run(Arc<Run>) = TAG_RUN,
         /// Garbage collection: the leader removes some elements of a large collection that was deleted. Answers how
         /// many, counting large ones several times.
         SweepElements {
@@ -184,7 +186,7 @@ wire! {
             generation: u64,
         } = TAG_SWEEP_ELEMENTS,
         /// Like [`Op::Run`], for one of the databases 1 to 15.
-        RunIn(Box<RunIn>) = TAG_RUN_IN,
+        RunIn(Arc<RunIn>) = TAG_RUN_IN,
         /// Removes every key of the databases 1 to 15. Answers Ok.
         FlushDatabases = TAG_FLUSH_DATABASES,
         /// Expiry and garbage collection for the databases 1 to 15: the leader removes some expired keys, and some rows
@@ -427,10 +429,19 @@ impl Op {
 
     /// See [`Run::watched`].
     pub fn watched_mut(&mut self) -> &mut [(Bytes, u128)] {
+        if self.watched().is_empty() {
+            return &mut [];
+        }
+        self.run_mut().map_or(&mut [], |run| &mut run.watched)
+    }
+
+    /// The commands, for changing them. Clones of an operation share them, so that a request is cheap to keep for a retry. If
+    /// there are such clones, this copies the commands.
+    pub fn run_mut(&mut self) -> Option<&mut Run> {
         match self {
-            Op::Run(run) => &mut run.watched,
-            Op::RunIn(run_in) => &mut run_in.run.watched,
-            _ => &mut [],
+            Op::Run(run) => Some(Arc::make_mut(run)),
+            Op::RunIn(run_in) => Some(&mut Arc::make_mut(run_in).run),
+            _ => None,
         }
     }
 
@@ -539,9 +550,9 @@ impl Run {
     #[must_use]
     pub fn into_body(self, database: u8, writes: bool) -> ForwardBody {
         match (database, writes) {
-            (0, true) => ForwardBody::Write(Op::Run(Box::new(self))),
+            (0, true) => ForwardBody::Write(Op::Run(self.into())),
             (0, false) => ForwardBody::Read(Query::Run(self)),
-            (_, true) => ForwardBody::Write(Op::RunIn(Box::new(RunIn { database, run: self }))),
+            (_, true) => ForwardBody::Write(Op::RunIn(RunIn { database, run: self }.into())),
             (_, false) => ForwardBody::Read(Query::RunIn(RunIn { database, run: self })),
         }
     }

@@ -282,7 +282,7 @@ mod tests {
             seed: 1,
         };
         let of_later_version = Command {
-            op: Op::Run(Box::new(run)),
+            op: Op::Run(run.into()),
             ..plain.clone()
         };
         let mut writer = EntryWriter::default();
@@ -300,7 +300,7 @@ mod tests {
         let [plain, _] = commands();
         let run = Command {
             budget_bytes: Some(300),
-            op: Op::Run(Box::default()),
+            op: Op::Run(Default::default()),
             ..plain.clone()
         };
         const ALONE: &[u8] = b"\x14\x04\x09\0\0\0\0\0\0\0\x02\xac\x02\x13\0\0\0\0\0\0\0\0\0\0\0\0";

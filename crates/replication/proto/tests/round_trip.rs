@@ -306,7 +306,7 @@ fn ops_on_data_types() -> [Op; 2] {
         seed: 7,
     };
     [
-        Op::Run(Box::new(run)),
+        Op::Run(run.into()),
         Op::SweepElements {
             slot: 300,
             generation: 9,

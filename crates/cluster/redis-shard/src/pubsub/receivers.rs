@@ -11,7 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use quorate_model_redis::commands::count_receivers;
+use quorate_model_redis::commands::{count_receivers, publishes};
 use quorate_proto::Op;
 use quorate_storage::ShardId;
 use quorate_store::redis_hooks::{QueuedWrite, Searcher, Wake};
@@ -35,13 +35,14 @@ pub(crate) struct Receivers {
 /// Adds its number of receivers to each command of a write that publishes. Returns whether `receivers` knew them all.
 #[inline]
 pub(crate) fn complete(op: &mut Op, receivers: impl FnMut(&[u8], bool) -> Option<u64>) -> bool {
-    let commands = match op {
-        Op::Run(run) => &mut run.commands[..],
-        Op::RunIn(run_in) => &mut run_in.run.commands[..],
-        _ => return true,
+    let has_message = op
+        .commands()
+        .is_some_and(|(_, run)| run.commands.iter().any(|args| publishes(args)));
+    let Some(run) = has_message.then(|| op.run_mut()).flatten() else {
+        return true;
     };
     let (receivers, is_known) = (RefCell::new(receivers), Cell::new(true));
-    commands.iter_mut().all(|args| {
+    run.commands.iter_mut().all(|args| {
         count_receivers(args, &|channel, is_sharded| {
             let count = receivers.borrow_mut()(channel, is_sharded);
             is_known.set(count.is_some());

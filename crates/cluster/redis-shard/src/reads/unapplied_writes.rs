@@ -99,7 +99,7 @@ mod tests {
     fn a_read_needs_the_writes_of_its_keys_and_all_writes_if_it_may_use_others() {
         let mut writes = UnappliedWrites::default();
         for (index, line) in [(5, "hset a f v"), (9, "sadd b m")] {
-            let op = Op::Run(Box::new(run(line)));
+            let op = Op::Run(run(line).into());
             assert!(writes.is_confined(&op) && !always_succeeds(&op));
             writes.add(&op, Index(index), Index(3));
         }
@@ -120,7 +120,7 @@ mod tests {
             "flushdb",
         ] {
             assert!(
-                !UnappliedWrites::default().is_confined(&Op::Run(Box::new(run(line)))),
+                !UnappliedWrites::default().is_confined(&Op::Run(run(line).into())),
                 "{line}"
             );
         }

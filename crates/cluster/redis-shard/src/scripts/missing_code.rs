@@ -6,6 +6,7 @@
 //! Codes such as I7 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_model_redis::commands::cached_code::CodeKind;
@@ -99,7 +100,7 @@ impl FetchedCode {
     /// recognizes an earlier attempt.
     fn add_to(&self, body: &mut ForwardBody) {
         let run_in: &mut RunIn = match body {
-            ForwardBody::Write(Op::RunIn(boxed)) => boxed.as_mut(),
+            ForwardBody::Write(Op::RunIn(shared)) => Arc::make_mut(shared),
             ForwardBody::Read(Query::RunIn(run_in)) => run_in,
             _ => return,
         };

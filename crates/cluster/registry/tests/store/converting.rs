@@ -26,7 +26,7 @@ fn put_old(scene: &mut Scene, line: &str) {
         space,
         1,
         &mut kv::Generations::new(space),
-        &Op::Run(Box::new(run)),
+        &Op::Run(run.into()),
     )
     .unwrap();
     let rows = txn.into_batch().changes.into_iter();

@@ -148,7 +148,7 @@ fn a_set_in_a_shared_entry_breaks_a_watch_before_it_is_applied(scene: &mut Scene
     };
     // The same value, so that no fingerprint shows it.
     assert!(set(scene, "b", "2") && set(scene, "a", "1"));
-    scene.ask([ForwardBody::Write(Op::Run(Box::new(exec)))]);
+    scene.ask([ForwardBody::Write(Op::Run(exec.into()))]);
     assert_eq!(scene.ask([get("a")]), [value("1")]);
 }
 

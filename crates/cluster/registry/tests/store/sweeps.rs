@@ -106,8 +106,8 @@ fn run_in(database: u8, line: &str) -> ForwardBody {
         seed: 0,
     };
     ForwardBody::Write(match database {
-        0 => Op::Run(Box::new(run)),
-        _ => Op::RunIn(Box::new(RunIn { database, run })),
+        0 => Op::Run(run.into()),
+        _ => Op::RunIn(RunIn { database, run }.into()),
     })
 }
 

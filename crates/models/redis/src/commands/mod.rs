@@ -60,7 +60,7 @@ pub(crate) use dispatch::{is_refused_in_read, refusal_for_script};
 pub(crate) use handler::Function;
 pub(crate) use limits::is_too_long;
 pub use parts::{Part, part};
-pub use publish::{CHANNEL_BYTES_MAX, Receivers, count_receivers};
+pub use publish::{CHANNEL_BYTES_MAX, Receivers, count_receivers, publishes};
 pub(crate) use scripts::{keep_script, stored_script, use_script};
 pub(crate) use spec::commands;
 pub use spec::{Compact, Form, Internal, Parsed, Parser, Spec, Words};

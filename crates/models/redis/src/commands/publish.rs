@@ -32,13 +32,20 @@ pub const CHANNEL_BYTES_MAX: usize = 64 << 10;
 /// Counts the clients that would get a message on a channel. The flag says whether the channel is sharded.
 pub type Receivers<'a> = &'a dyn Fn(&[u8], bool) -> u64;
 
+/// Whether a command is a PUBLISH or SPUBLISH that sends a message.
+#[inline]
+#[must_use]
+pub fn publishes(args: &[Bytes]) -> bool {
+    matches!(args, [name, channel, _, ..]
+        if (name.eq_ignore_ascii_case(b"publish") || name.eq_ignore_ascii_case(b"spublish"))
+            && channel.len() <= CHANNEL_BYTES_MAX)
+}
+
 /// If this command publishes, appends the number of its receivers, which becomes its reply. Only the leader
 /// knows that number, and all replicas must store the same reply for an exactly-once write.
 pub fn count_receivers(args: &mut Vec<Bytes>, receivers: Receivers<'_>) {
-    let [name, channel, _, ..] = &args[..] else { return };
-    let is_sharded = name.eq_ignore_ascii_case(b"spublish");
-    if (is_sharded || name.eq_ignore_ascii_case(b"publish")) && channel.len() <= CHANNEL_BYTES_MAX {
-        let count = receivers(channel, is_sharded);
+    if publishes(args) {
+        let count = receivers(&args[1], args[0].eq_ignore_ascii_case(b"spublish"));
         // The command may have a count from an earlier proposal.
         args.truncate(3);
         args.push(count.to_string().into());

@@ -186,7 +186,7 @@ pub fn removal_of(database: u8, key: Bytes) -> Op {
         watched: Vec::new(),
         seed: 0,
     };
-    Op::RunIn(Box::new(RunIn { database, run }))
+    Op::RunIn(RunIn { database, run }.into())
 }
 
 /// Whether a sweep was made by [`removal_of`], and not by the leader's search.

@@ -1,5 +1,7 @@
 //! One step of a request: a client's command, the call of a script, or an internal operation.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::script::{ScriptCall, ScriptMode, known_source};
@@ -42,7 +44,8 @@ pub struct Step {
 #[derive(Clone, Debug)]
 pub(super) enum Action {
     Command(Vec<Bytes>),
-    Script(Box<Script>),
+    /// Shared, because a connection keeps each call that it has sent, to reroute it if necessary.
+    Script(Arc<Script>),
     Internal(Internal, Vec<Bytes>),
     /// Gets the mark of each of the step's keys.
     Marks,
@@ -96,7 +99,7 @@ impl Step {
         Self {
             keys: call.keys.to_vec(),
             access,
-            action: Action::Script(Box::new(script)),
+            action: Action::Script(Arc::new(script)),
         }
     }
 

@@ -158,13 +158,38 @@ pub(crate) fn run_on(
     txn: &mut Txn<'_>,
     setting: Setting<'_>,
     place: &mut ScriptSite<'_>,
-    (watched_in, verdicts): (u8, &[(Bytes, u128)]),
+    watched: (u8, &[(Bytes, u128)]),
     run: &Run,
     runner: &mut dyn Runner,
 ) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
     if gathered::steps(run).next().is_some() {
         return run_steps(txn, setting, place, run, runner);
     }
+    let whole = Atomic {
+        commands: &run.commands,
+        is_transaction: run.is_transaction,
+        seed: run.seed,
+    };
+    run_atomic(txn, setting, place, watched, whole, runner)
+}
+
+/// Commands that take effect together: those of a [`Run`], or of one step of a gathered pipeline.
+#[derive(Clone, Copy)]
+struct Atomic<'a> {
+    commands: &'a [Vec<Bytes>],
+    is_transaction: bool,
+    seed: u64,
+}
+
+/// Returns like [`run_on`].
+fn run_atomic(
+    txn: &mut Txn<'_>,
+    setting: Setting<'_>,
+    place: &mut ScriptSite<'_>,
+    (watched_in, verdicts): (u8, &[(Bytes, u128)]),
+    run: Atomic<'_>,
+    runner: &mut dyn Runner,
+) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
     let (mut publications, mut reply) = (Vec::new(), ReplyWriter::default());
     let has_texts = place.database > 0 && !Databases::load(txn, setting.spaces.sessions)?.is_dedicated();
     let is_unchanged = |shard: &mut Shard<'_, '_>| {
@@ -264,15 +289,13 @@ fn run_steps(
         if may_have_woken && !(is_burst && pushes(words).is_some()) {
             break;
         }
-        let alone = Run {
-            keys: Vec::new(),
-            commands: words.to_vec(),
+        let alone = Atomic {
+            commands: words,
             is_transaction: marker.is_transaction,
-            watched: Vec::new(),
             seed: mix(pipeline.seed, at as u64),
         };
         if place.recording.is_some() {
-            let Some((reply, sent)) = run_on(txn, setting, place, (place.database, &[]), &alone, runner)?
+            let Some((reply, sent)) = run_atomic(txn, setting, place, (place.database, &[]), alone, runner)?
             else {
                 return Ok(None);
             };
@@ -285,12 +308,12 @@ fn run_steps(
         let budgeted = Budgeted::waiting(txn, gathered::READ_ROWS_MAX);
         let (mut scratch, before) = (Txn::new(if is_read { &budgeted } else { txn }), *place);
         let undo_copies = place.undo_of_copies();
-        let ran = run_on(
+        let ran = run_atomic(
             &mut scratch,
             setting,
             place,
             (before.database, &[]),
-            &alone,
+            alone,
             runner,
         );
         let ran = if budgeted.is_spent() { None } else { ran? };

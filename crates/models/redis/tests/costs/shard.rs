@@ -134,8 +134,8 @@ impl Shard {
 
     pub(super) fn op_of(&self, run: Run) -> Op {
         match self.database {
-            0 => Op::Run(Box::new(run)),
-            database => Op::RunIn(Box::new(RunIn { database, run })),
+            0 => Op::Run(run.into()),
+            database => Op::RunIn(RunIn { database, run }.into()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The encodings of numbers, byte strings, lists, maps and ids.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_raft::{Index, ReadContext, ReplicaId, Term};
@@ -179,6 +180,20 @@ impl<T: Wire> Wire for Box<T> {
     }
     fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
         T::take(reader, what).map(Box::new)
+    }
+    #[cfg(test)]
+    fn draw(page: &mut Page) -> String {
+        T::draw(page)
+    }
+}
+
+impl<T: Wire> Wire for Arc<T> {
+    const BYTES_MIN: usize = T::BYTES_MIN;
+    fn put(&self, out: &mut impl Sink) {
+        T::put(self, out);
+    }
+    fn take(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        T::take(reader, what).map(Arc::new)
     }
     #[cfg(test)]
     fn draw(page: &mut Page) -> String {

@@ -51,7 +51,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/requests/attempts.rs",
         original: "by: from, }); self.take_back_moved(host, `routed`);",
-        replacement: "{ if let quorate_proto::ForwardBody::Write(quorate_proto::Op::Run(run)) = &mut routed.request.body { run.watched.clear(); } routed }",
+        replacement: "{ if let quorate_proto::ForwardBody::Write(quorate_proto::Op::Run(run)) = &mut routed.request.body { std::sync::Arc::make_mut(run).watched.clear(); } routed }",
     },
     Mutant {
         area: "collections",

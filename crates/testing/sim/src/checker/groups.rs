@@ -413,7 +413,7 @@ mod tests {
 
     /// A push from 10 to 20 that is applied at these moments, and a read of the length from 30 to 40.
     fn broken(push: Option<ClientOutcome>, applied: &[u64], length: i64) -> Option<&'static str> {
-        let op = Op::Run(Box::new(run(&["rpush", "{group1}l", "a"], 1)));
+        let op = Op::Run(run(&["rpush", "{group1}l", "a"], 1).into());
         let read = ForwardBody::Read(Query::Run(run(&["llen", "{group1}l"], 0)));
         let mut groups = Groups::default();
         assert!(groups.invoked(10, 1, RequestId(1), &ForwardBody::Write(op.clone())));

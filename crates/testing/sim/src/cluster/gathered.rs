@@ -27,11 +27,10 @@ pub(super) struct Tags {
 impl Tags {
     /// Tags a request if it is a gathered pipeline for a shard. Returns the tag, and the pipeline as it was.
     pub(super) fn add(&mut self, request: &mut ClientRequest) -> Option<(Bytes, Run)> {
-        let run = match &mut request.body {
-            ForwardBody::Write(Op::Run(run)) => &mut **run,
-            ForwardBody::Write(Op::RunIn(run_in)) => &mut run_in.run,
-            _ => return None,
+        let ForwardBody::Write(op) = &mut request.body else {
+            return None;
         };
+        let run = op.run_mut()?;
         let untagged = is_gathered(run).then(|| run.clone())?;
         self.given += 1;
         self.in_flight.insert(request.id);

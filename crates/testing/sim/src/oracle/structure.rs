@@ -345,8 +345,8 @@ mod tests {
         let mut engine = ModelEngine::open(&ModelDisk::new()).unwrap();
         let mut txn = Txn::new(&engine);
         for op in [
-            Op::Run(Box::new(run.clone())),
-            Op::RunIn(Box::new(RunIn { database: 1, run })),
+            Op::Run(run.clone().into()),
+            Op::RunIn(RunIn { database: 1, run }.into()),
         ] {
             kv::apply(&mut txn, space, 1, &mut Generations::new(space), &op).unwrap();
         }

@@ -123,8 +123,8 @@ impl Group {
         run.is_transaction |= watched.is_some() || needs_multi;
         run.watched.extend(watched);
         match self.database {
-            0 => Op::Run(Box::new(run)),
-            database => Op::RunIn(Box::new(RunIn { database, run })),
+            0 => Op::Run(run.into()),
+            database => Op::RunIn(RunIn { database, run }.into()),
         }
     }
 }

@@ -26,17 +26,20 @@ pub(super) fn write(rng: &mut Rng, key: &Bytes) -> Op {
         .concat();
         commands.extend([delete.clone(), push, delete]);
     }
-    Op::Run(Box::new(Run {
-        keys: vec![key.clone(), neighbour],
-        is_transaction: commands.len() > 1,
-        commands,
-        watched: if rng.one_in(20) {
-            vec![(key.clone(), 0)]
-        } else {
-            Vec::new()
-        },
-        seed: rng.next_u64(),
-    }))
+    Op::Run(
+        Run {
+            keys: vec![key.clone(), neighbour],
+            is_transaction: commands.len() > 1,
+            commands,
+            watched: if rng.one_in(20) {
+                vec![(key.clone(), 0)]
+            } else {
+                Vec::new()
+            },
+            seed: rng.next_u64(),
+        }
+        .into(),
+    )
 }
 
 fn command(rng: &mut Rng, key: &Bytes, neighbour: &Bytes) -> Vec<Bytes> {

@@ -25,6 +25,8 @@ use crate::wire::Args;
 
 /// More code than this is not kept for the next call.
 const KEPT_BYTES_MAX: usize = 1 << 20;
+/// The longest script that a connection remembers.
+const LAST_SCRIPT_BYTES_MAX: usize = 16 << 10;
 /// How much of a pipeline is searched for further scripts at once.
 const SEARCHED_BYTES_MAX: usize = 64 << 10;
 const SEARCHED_COMMANDS_MAX: usize = 256;
@@ -35,6 +37,8 @@ pub(crate) struct ClientCode {
     /// The result of the lookup for the present command. While it is set, that command is not postponed again.
     fetched: Option<Fetched>,
     functions: Option<Box<FunctionCodes>>,
+    /// The last script that was found in the node's cache, if it is short. Comparing a text is much cheaper than hashing it.
+    last_script: Option<Box<Code>>,
     /// How far the client's input has been searched for scripts. Those that do not compile are never cached, and a second
     /// search would send them again.
     searched_bytes: usize,
@@ -101,11 +105,21 @@ impl ClientCode {
         node: &NodeView,
         now_us: u64,
     ) -> Option<(CodeFetch, Part)> {
-        let (digest, source) = script_of(spec, args).ok()?;
+        let is_named = |code: &&Code| args.get(1) == if has_text(spec) { &code.text } else { &code.digest };
+        let last = self.last_script.as_deref().filter(is_named);
+        let digest = match last {
+            Some(code) => code.digest.clone(),
+            None => script_of(spec, args).ok()?.0,
+        };
         let Some(text) = node.scripts.script(&digest, now_us) else {
+            let source = has_text(spec).then(|| args.bytes(1));
             return Some(CodeFetch::script(digest, source, now_us));
         };
-        self.receive(Fetched::Script(Code { digest, text }));
+        let code = Code { digest, text };
+        if last.is_none() && code.text.len() <= LAST_SCRIPT_BYTES_MAX {
+            self.last_script = Some(Box::new(code.clone()));
+        }
+        self.receive(Fetched::Script(code));
         None
     }
 

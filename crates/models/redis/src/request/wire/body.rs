@@ -6,6 +6,7 @@
 //! Codes such as C10 name rules in `docs/internals/rules.md`.
 
 use std::mem::take;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_proto::{CrossShard, Destination, ForwardBody, Op, Query, Run, RunIn, Work};
@@ -114,9 +115,9 @@ pub fn readdress(body: &mut ForwardBody, destination: Destination, stream: u64) 
         }
     } else if let Destination::Coordinator(coordinator) = destination {
         let request = match body {
-            ForwardBody::Write(Op::Run(run)) => CrossShard::of(stream, 0, take(&mut **run)),
+            ForwardBody::Write(Op::Run(run)) => CrossShard::of(stream, 0, take(Arc::make_mut(run))),
             ForwardBody::Read(Query::Run(run)) => CrossShard::of(stream, 0, take(run)),
-            ForwardBody::Write(Op::RunIn(run_in)) => without_stored_code(stream, run_in),
+            ForwardBody::Write(Op::RunIn(run_in)) => without_stored_code(stream, Arc::make_mut(run_in)),
             ForwardBody::Read(Query::RunIn(run_in)) => without_stored_code(stream, run_in),
             ForwardBody::Write(Op::Each(pairs)) => CrossShard::new(stream, Work::Each(take(pairs))),
             body => unreachable!("{body:?} has no form for a coordinator"),

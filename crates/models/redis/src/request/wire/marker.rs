@@ -24,6 +24,10 @@ impl Marker {
     /// Encodes the marker as a command.
     #[must_use]
     pub fn command(self) -> Vec<Bytes> {
+        let name = Internal::BeginStep.name().into();
+        if self == Self::default() {
+            return vec![name, Bytes::from_static(&[0])];
+        }
         let flags =
             u8::from(self.is_transaction) * IS_TRANSACTION + u8::from(self.lists_changes) * LISTS_CHANGES;
         let mut bytes = vec![flags];
@@ -35,7 +39,7 @@ impl Marker {
             bytes.put_u32_le(session.position);
             bytes.put_u64_le(fingerprint);
         }
-        vec![Internal::BeginStep.name().into(), bytes.into()]
+        vec![name, bytes.into()]
     }
 
     /// Decodes a marker; `None` for any other command.

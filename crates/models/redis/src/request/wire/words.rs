@@ -96,9 +96,17 @@ impl<'a> ScriptCall<'a> {
             self.source.cloned().unwrap_or_default(),
             Bytes::from_static(MODES[self.mode as usize].1.as_bytes()),
             self.digest.clone(),
-            self.keys.len().to_string().into(),
+            match self.keys.len() {
+                digit @ ..10 => Bytes::from_static(&b"0123456789"[digit..=digit]),
+                count => count.to_string().into(),
+            },
         ];
-        [&head, self.function.cloned().as_slice(), self.keys, self.args].concat()
+        let mut words = Vec::with_capacity(head.len() + 1 + self.keys.len() + self.args.len());
+        words.extend(head);
+        words.extend(self.function.cloned());
+        words.extend_from_slice(self.keys);
+        words.extend_from_slice(self.args);
+        words
     }
 }
 
