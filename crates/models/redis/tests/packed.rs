@@ -1,4 +1,4 @@
-//! Large lists and streams with many elements in a row, against those with a row for each, and while they are converted.
+//! Large collections with many elements in a row, against those with a row for each, and while they are converted.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use quorate_model_redis::{
     EncodingLevel, Generations, Kind, Order, Space, Stored, Txn, apply, check_pages, commands, data_key,
     element_range, encodings,
 };
-use quorate_proto::{Answer, Op, Run, Token};
+use quorate_proto::{Answer, Op, Run, Token, decode_elements};
 use quorate_random::Rng;
 use quorate_storage::engine::{Engine, EngineError, ModelDisk, ModelEngine, View};
 
@@ -45,8 +45,12 @@ impl Shard {
     }
 
     fn run(&mut self, line: &str) -> Vec<Token> {
-        let mut words = Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.to_owned())));
+        self.send(line.split(' ').map(|word| Bytes::from(word.to_owned())).collect())
+    }
+
+    fn send(&mut self, mut words: Vec<Bytes>) -> Vec<Token> {
         commands::correct(&mut words);
+        commands::dump::name_restore(&mut words);
         let run = Run {
             keys: Vec::new(),
             commands: vec![words],
@@ -55,7 +59,7 @@ impl Shard {
             seed: 0,
         };
         let Answer::Reply(reply) = self.apply(&Op::Run(run.into())) else {
-            panic!("{line} has no reply")
+            panic!("no reply")
         };
         reply.tokens().collect()
     }
@@ -88,6 +92,19 @@ impl Shard {
             check_pages(value.stored.kind, &value.stored.payload, &row).unwrap(),
             pages as u64
         );
+    }
+
+    fn bucket_count(&self) -> usize {
+        let Some(rows) = value_in(&self.engine).and_then(|value| value.rows()) else {
+            return 0;
+        };
+        let names = self
+            .engine
+            .scan(&rows.range.start, &rows.range.end)
+            .map(|pair| pair.unwrap().0.slice(PREFIX_BYTES..));
+        names
+            .filter(|name| matches!((name.len(), &name[..]), (7, [.., 2]) | (12, [0x41, .., 2])))
+            .count()
     }
 
     fn element_rows(&self) -> usize {
@@ -247,7 +264,8 @@ fn check_changes(old: &dyn View, new: &dyn View) {
     if new.stored.kind == Kind::Stream {
         let mut told = BTreeMap::new();
         new.visit_changed_entries(&old, |id, fields| {
-            Ok::<_, EngineError>(drop(told.insert(id, fields)))
+            told.insert(id, fields);
+            Ok::<_, EngineError>(())
         })
         .unwrap();
         let head = new.stream_head().unwrap();
@@ -270,11 +288,15 @@ fn check_changes(old: &dyn View, new: &dyn View) {
     }
     let mut told = Vec::new();
     let unpacked = new.visit_changed_elements(&old, |position, element| {
-        Ok::<_, EngineError>(told.push((position, element)))
+        told.push((position, element));
+        Ok::<_, EngineError>(())
     });
     let [before, after] = [&old, &new].map(|value| {
         let (positions, mut all) = (value.list_positions().unwrap(), Vec::new());
-        let all_of = |element| Ok::<_, EngineError>(all.push(element));
+        let all_of = |element| {
+            all.push(element);
+            Ok::<_, EngineError>(())
+        };
         value
             .visit_elements((positions.clone(), Order::Ascending), all_of)
             .unwrap();
@@ -295,6 +317,107 @@ fn packed_lists_answer_as_unpacked_ones() {
 #[test]
 fn packed_streams_answer_as_unpacked_ones() {
     (0..6).for_each(|seed| compare(Kind::Stream, seed, [200, 5000][seed as usize % 2]));
+}
+
+#[rustfmt::skip]
+const OF_MEMBERS: [(&str, &[&str]); 3] = [
+    ("sadd k | @", &["srem k | @", "smove k other @", "smismember k | @", "sunionstore k k other", "sdiffstore k k other", "scard k", "sintercard 2 k k", "sinterstore k k k"]),
+    ("hset k | @ @", &["hdel k | @", "hmget k | @", "hincrby k @ %", "hsetnx k @ @", "hpexpire k 99999 fields 1 @", "hpttl k fields 1 @", "hlen k"]),
+    ("zadd k | # @", &["zrem k | @", "zincrby k # @", "zmscore k | @", "zrank k @", "zpopmin k %", "zunionstore k 1 k", "zrangestore k k 0 -%", "zrange k # # withscores"]),
+];
+
+/// All pages of a scan, which lists members in the order of their hashes whatever rows they are in.
+fn scan_all(shard: &mut Shard, kind: &str, count: u64) -> Vec<Token> {
+    let (mut all, mut cursor) = (Vec::new(), "0".to_owned());
+    loop {
+        let mut reply = shard
+            .run(&format!("{kind}scan k {cursor} count {count}"))
+            .into_iter();
+        let Some(Token::Bulk(next)) = reply.nth(1) else {
+            panic!("no cursor")
+        };
+        all.extend(reply.skip(1));
+        cursor = String::from_utf8(next.to_vec()).unwrap();
+        if cursor == "0" {
+            return all;
+        }
+    }
+}
+
+#[test]
+fn members_in_buckets_answer_as_those_in_rows() {
+    for (seed, (fill, others)) in (0..9).zip(OF_MEMBERS.into_iter().cycle()) {
+        let long_one_in = [5000, 400, 40][seed as usize / 3];
+        let mut generator = Generator {
+            rng: Rng::new(seed),
+            length: 3000,
+            long_one_in,
+            entries_added: 0,
+        };
+        let (mut shards, mut had_buckets) = (
+            [EncodingLevel::Indexed, EncodingLevel::Packed].map(Shard::new),
+            false,
+        );
+        for step in 0..400 {
+            let line = match step % 130 {
+                ..30 if step < 30 => generator.line(fill),
+                30 => "rename k far".to_owned(),
+                31 => "copy far k".to_owned(),
+                32 => "del far".to_owned(),
+                _ if generator.rng.one_in(3) && step < 250 => generator.line(fill),
+                _ => {
+                    let template = *generator.rng.pick(others);
+                    generator.line(template)
+                }
+            };
+            let replies = shards.each_mut().map(|shard| shard.run(&line));
+            assert!(replies[0] == replies[1], "seed {seed}: {line:.200}");
+            if step % 20 == 13 {
+                let [rows, buckets] = shards
+                    .each_mut()
+                    .map(|shard| scan_all(shard, &fill[..1], 1 + step % 70));
+                assert!(rows == buckets, "seed {seed}: after {line:.200}");
+                had_buckets |= shards[1].bucket_count() > 0;
+            }
+        }
+        assert!(had_buckets, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_whole_collection_takes_few_rows_and_leaves_none() {
+    let mut shard = Shard::new(EncodingLevel::Packed);
+    let members = |range: std::ops::Range<usize>| {
+        range.fold(String::new(), |line, number| format!("{line} member:{number}"))
+    };
+    shard.run(&format!("sadd from{}", members(0..20_000)));
+    let Token::Bulk(dump) = shard.run("dump from").remove(0) else {
+        panic!("no dump")
+    };
+    let restore = ["restore".into(), "k".into(), "0".into(), dump, "replace".into()];
+    for line in [
+        "copy from k",
+        "sunionstore k from from",
+        "rename k other",
+        "rename from k",
+        "",
+    ] {
+        match line {
+            "" => shard.send(restore.to_vec()),
+            _ => shard.run(line),
+        };
+        assert!(shard.written.0 < 1000, "{line} writes {} rows", shard.written.0);
+    }
+    // Buckets that overflow are unpacked, and a rehash moves those that are left.
+    let buckets = shard.bucket_count();
+    shard.run(&format!("sadd k{}", members(20_000..50_000)));
+    assert!((1..buckets).contains(&shard.bucket_count()));
+    shard.run(&format!("srem k{}", members(0..49_000)));
+    assert_eq!(scan_all(&mut shard, "s", 10).len(), 1000);
+    let rows = value_in(&shard.engine).unwrap().rows().unwrap().range;
+    assert_eq!(shard.run("spop k 999").len(), 1 + 999);
+    shard.run("spop k");
+    assert_eq!(shard.engine.scan(&rows.start, &rows.end).count(), 0);
 }
 
 fn long_list() -> Shard {
@@ -384,6 +507,10 @@ fn a_damaged_page_is_an_error() {
             None,
             Some(page.slice(..page.len() - 1)),
             Some(Bytes::from_static(b"\x01x")),
+            // All items but the last, which leaves a well-formed page.
+            decode_elements(page.clone())
+                .last()
+                .map(|last| page.slice(..page.len() - last.unwrap().len() - 1)),
         ] {
             let mut txn = Txn::new(&shard.engine);
             txn.change(row.clone(), damaged);

@@ -41,7 +41,7 @@ pub enum Feature {
     /// A store need not be told that `MSET`, `DEL` and flushes over several slots are atomic. Used between any two stores
     /// that support it.
     AlwaysAtomic,
-    /// Large lists and streams have many elements in each row.
+    /// Large lists and streams have many elements in each row, as have the sets, sorted sets and hashes that one command makes.
     PackedElements,
 }
 

@@ -419,6 +419,25 @@ fn a_large_pop_loses_no_member() {
 }
 
 #[test]
+fn a_lookup_in_a_stream_does_not_hold_its_page() {
+    let mut database = Database::of(&SUBJECTS[0].cut_to(0), 0);
+    for ms in 1..=1000 {
+        database.fill(&database.op_of(&commands_of(&format!("xadd k {ms}-0 field value")), false));
+    }
+    // Each id is absent, and in another page than the one before.
+    let ids = (0..3000).map(|nth| format!("{}-1", 1 + nth * 331 % 900));
+    let claim = format!("xdelex k ids 3000 {}", Vec::from_iter(ids).join(" "));
+    let applied = limits::with(&LIMITS, || {
+        database.apply(&database.op_of(&commands_of(&claim), false), Some(BUDGET))
+    });
+    assert!(
+        matches!(&applied.answer, Answer::Reply(reply) if reply.tokens().count() == 3001),
+        "{:?}",
+        applied.answer
+    );
+}
+
+#[test]
 fn commands_that_keep_nothing_of_their_keys_take_any_number() {
     let mut database = Database::of(&SUBJECTS[0].cut_to(0), 0);
     let names = Vec::from_iter((0..200).map(|number| format!("{{k}}many{number}")));

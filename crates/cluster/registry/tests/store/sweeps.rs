@@ -121,8 +121,8 @@ fn the_next_leader_goes_on_with_the_sweep_of_a_collection() {
     cluster.tick(10 * TICKS_PER_SECOND);
     let leader = cluster.wait_leader();
     let other = (leader + 1) % 3;
-    let push = |key, count| format!("rpush {key}{}", " x".repeat(count));
-    for line in [push("lives", 200), push("gone", 10_000), "del gone".to_owned()] {
+    let add = |key, count| (0..count).fold(format!("sadd {key}"), |line, member| format!("{line} {member}"));
+    for line in [add("lives", 200), add("gone", 10_000), "del gone".to_owned()] {
         for database in [0, 1] {
             let outcome = cluster.forward(other, leader, run_in(database, &line), |_| {});
             assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");

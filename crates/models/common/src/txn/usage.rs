@@ -213,6 +213,19 @@ impl Txn<'_> {
         }
     }
 
+    /// Runs reads that neither count nor fail for the budget. For rows that only some replicas read, because others have them cached.
+    pub fn uncounted<T>(&self, read: impl FnOnce() -> T) -> T {
+        let counts = self
+            .usage
+            .as_ref()
+            .map(|usage| (usage, usage.counts_reads.replace(false)));
+        let found = read();
+        if let Some((usage, counts)) = counts {
+            usage.counts_reads.set(counts);
+        }
+        found
+    }
+
     /// Counts memory that the current command is about to allocate.
     ///
     /// # Errors
@@ -252,6 +265,19 @@ impl Txn<'_> {
         if let Some(usage) = &self.usage {
             usage.held.set(since.held);
         }
+    }
+
+    /// Like [`Self::release_reads`], but the command keeps a part of what it has read, as if it had read a row of `bytes`.
+    ///
+    /// # Errors
+    ///
+    /// If the budget is exceeded.
+    #[inline]
+    pub fn keep_part(&self, since: Mark, bytes: usize) -> Result<(), EngineError> {
+        self.release_reads(since);
+        self.usage
+            .as_ref()
+            .map_or(Ok(()), |usage| usage.count_read(bytes, READ_BYTES))
     }
 
     /// Like [`Self::release_reads`], and does not count the work either. For the removal of rows: each can be removed only once,

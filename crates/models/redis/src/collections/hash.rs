@@ -98,6 +98,22 @@ impl Hash {
         !self.deadlines.is_empty()
     }
 
+    /// See [`Members::copy`]. The deadlines must not be in an old encoding.
+    pub(crate) fn copy(&self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<Self, EngineError> {
+        Ok(Self {
+            fields: self.fields.copy(keys, slot, false)?,
+            deadlines: self.deadlines.copy(keys, slot)?,
+            ..*self
+        })
+    }
+
+    /// Whether it has lost few fields and few deadlines, and has no backlog.
+    pub(crate) fn has_few_tombstones(&self) -> bool {
+        self.fields.has_few_tombstones()
+            && self.deadlines.members().has_few_tombstones()
+            && self.times.expired_ms == 0
+    }
+
     /// Does one step of [`Members::convert`] on the fields and on their deadlines.
     pub(crate) fn convert_members(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         self.fields.convert(keys)?;

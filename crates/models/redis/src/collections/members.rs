@@ -6,6 +6,7 @@
 //! ```text
 //! hash:6  0  member  ->  value
 //! hash:6  1          ->  members too long for a key, each with its value
+//! hash:6  2          ->  a bucket: all members of a range of hashes, each with its value
 //! ```
 //!
 //! A [`Rehash`] puts a prefix in front of these names.
@@ -19,6 +20,7 @@ use quorate_storage::engine::EngineError;
 use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
+use super::buckets::{BUCKET, Bucket, Buckets};
 use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, to_copy};
 use super::packed::Packed;
 use super::rehash::{POSITIONS, Rehash, after_position, width_of};
@@ -49,13 +51,21 @@ const WINDOW_ROWS_MAX: usize = 256;
 const IN_KEY: u8 = 0;
 const IN_VALUE: u8 = 1;
 
+/// The bit in the stored count of members that says that there are buckets.
+const HAS_BUCKETS: u64 = 1 << 63;
+
 /// The members of a collection.
 #[derive(Clone, Debug)]
 pub(crate) enum Members {
     /// Stored inline in the key's value, in insertion order.
     Small(Packed),
-    /// Stored as one row per member.
-    Large { rows: Rows, count: u64, rehash: Rehash },
+    /// Stored as one row per member, except for those in buckets.
+    Large {
+        rows: Rows,
+        count: u64,
+        rehash: Rehash,
+        buckets: Buckets,
+    },
 }
 
 impl Default for Members {
@@ -88,7 +98,20 @@ impl Members {
             true => Rehash::decode(&mut rest)?,
             false => Rehash::default(),
         };
-        Ok((Self::Large { rows, count, rehash }, rest))
+        let buckets = match count & HAS_BUCKETS {
+            0 => Buckets::default(),
+            _ => Buckets::decode(&mut rest)?,
+        };
+        let count = count & !HAS_BUCKETS;
+        Ok((
+            Self::Large {
+                rows,
+                count,
+                rehash,
+                buckets,
+            },
+            rest,
+        ))
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -97,11 +120,20 @@ impl Members {
                 begin_small(out);
                 out.extend_from_slice(members.encoded());
             }
-            Self::Large { rows, count, rehash } => {
+            Self::Large {
+                rows,
+                count,
+                rehash,
+                buckets,
+            } => {
                 rows.encode(out);
-                out.extend_from_slice(&count.to_le_bytes());
+                let flag = if buckets.count > 0 { HAS_BUCKETS } else { 0 };
+                out.extend_from_slice(&(count | flag).to_le_bytes());
                 if rows.is_extended {
                     rehash.encode(out);
+                }
+                if buckets.count > 0 {
+                    buckets.encode(out);
                 }
             }
         }
@@ -128,6 +160,74 @@ impl Members {
         }
     }
 
+    /// An empty collection in these rows.
+    pub(super) fn in_rows(rows: Rows) -> Self {
+        let (rehash, buckets) = Default::default();
+        Self::Large {
+            rows,
+            count: 0,
+            rehash,
+            buckets,
+        }
+    }
+
+    /// Whether it is large, and most members have a row of their own.
+    pub(crate) fn is_unpacked(&self) -> bool {
+        matches!(self, Self::Large { buckets, .. } if !buckets.prevail())
+    }
+
+    /// Whether it has lost too few members to have begun rehashing.
+    pub(crate) fn has_few_tombstones(&self) -> bool {
+        self.rehash().is_none()
+    }
+
+    fn has_buckets(&self) -> bool {
+        matches!(self, Self::Large { buckets, .. } if buckets.count > 0)
+    }
+
+    /// The bucket that has a member, or would have it.
+    #[inline]
+    fn bucket_of(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<Bucket>, EngineError> {
+        match self {
+            Self::Large {
+                rows,
+                rehash,
+                buckets,
+                ..
+            } if buckets.count > 0 => {
+                buckets.find((rows, rehash), keys, position(member), || name_of(rehash, member))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Writes a bucket back that has had `before` members.
+    fn store_bucket(&mut self, keys: &mut Keys<'_, '_>, bucket: Bucket, before: usize) {
+        if let Self::Large {
+            rows, count, buckets, ..
+        } = self
+        {
+            *count = *count + bucket.members.len() as u64 - before as u64;
+            buckets.store(rows, keys, bucket);
+        }
+    }
+
+    /// Gives each member of a bucket a row of its own.
+    fn unpack(&mut self, keys: &mut Keys<'_, '_>, bucket: &Bucket) {
+        if let Self::Large {
+            rows,
+            rehash,
+            buckets,
+            ..
+        } = self
+        {
+            for (member, value) in bucket.members.iter() {
+                rows.put(keys, &name_of(rehash, &member), value);
+            }
+            buckets.dissolve(rows, keys, bucket);
+        }
+    }
+
     /// The members that one row of a large collection holds.
     pub(crate) fn in_row(name: &Bytes, row: Bytes) -> Result<Vec<Bytes>, EngineError> {
         Ok(match after_position(name) {
@@ -139,6 +239,12 @@ impl Members {
 
     /// The value of a member.
     pub(crate) fn get(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if let Some(bucket) = self.bucket_of(keys, member)? {
+            return Ok(bucket
+                .members
+                .get(member)
+                .map(|value| Bytes::copy_from_slice(&value)));
+        }
         match self {
             Self::Small(members) => Ok(members.get(member)),
             Self::Large { rows, rehash, .. } => {
@@ -160,7 +266,7 @@ impl Members {
         members: impl Iterator<Item = &'m [u8]> + Clone,
     ) -> Result<Vec<Option<Bytes>>, EngineError> {
         match self {
-            Self::Large { rows, rehash, .. } if members.clone().all(is_in_key) => {
+            Self::Large { rows, rehash, .. } if !self.has_buckets() && members.clone().all(is_in_key) => {
                 rows.get_all(keys, members.map(|member| name_of(rehash, member)))
             }
             _ => members.map(|member| self.get(keys, member)).collect(),
@@ -175,6 +281,14 @@ impl Members {
         member: &Bytes,
         value: Bytes,
     ) -> Result<Option<Bytes>, EngineError> {
+        if let Some(mut bucket) = self.bucket_of(keys, member)? {
+            if bucket.has_room(member, &value) {
+                let (count, before) = (bucket.members.len(), bucket.members.insert(member, &value));
+                self.store_bucket(keys, bucket, count);
+                return Ok(before);
+            }
+            self.unpack(keys, &bucket);
+        }
         Ok(match self {
             Self::Small(members) if members.has_room(member, &value) => members.insert(member, &value),
             Self::Small(members) => {
@@ -183,7 +297,9 @@ impl Members {
                 *self = Self::of(keys, slot, all)?;
                 before
             }
-            Self::Large { rows, count, rehash } => {
+            Self::Large {
+                rows, count, rehash, ..
+            } => {
                 let name = name_of(rehash, member);
                 let row = rows.get(keys, &name)?;
                 let before = if is_in_key(member) {
@@ -221,7 +337,12 @@ impl Members {
         is_new: bool,
     ) -> Result<(), EngineError> {
         match self {
-            Self::Large { rows, count, rehash } if is_in_key(member) => {
+            Self::Large {
+                rows,
+                count,
+                rehash,
+                buckets,
+            } if buckets.count == 0 && is_in_key(member) => {
                 rows.put(keys, &name_of(rehash, member), value);
                 *count += u64::from(is_new);
                 Ok(())
@@ -287,7 +408,9 @@ impl Members {
     /// Does one bounded step of the conversion from the [old encoding](Self::is_old).
     pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
         match self {
-            Self::Large { rows, count, rehash } if rehash.is_old(rows) => rehash.convert(rows, *count, keys),
+            Self::Large {
+                rows, count, rehash, ..
+            } if rehash.is_old(rows) => rehash.convert(rows, *count, keys),
             _ => Ok(()),
         }
     }
@@ -301,7 +424,13 @@ impl Members {
     ) -> Result<Option<Bytes>, EngineError> {
         let (start, held) = (keys.txn.mark(), keys.txn.set_holds_reads(false));
         let value = self.take_row(keys, member)?;
-        if let (Some(value), Self::Large { rows, count, rehash }) = (&value, self) {
+        if let (
+            Some(value),
+            Self::Large {
+                rows, count, rehash, ..
+            },
+        ) = (&value, self)
+        {
             rehash.after_removal(rows, *count, keys, member.len() + value.len())?;
         }
         keys.txn.set_holds_reads(held);
@@ -310,9 +439,18 @@ impl Members {
     }
 
     fn take_row(&mut self, keys: &mut Keys<'_, '_>, member: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if let Some(mut bucket) = self.bucket_of(keys, member)? {
+            let (count, value) = (bucket.members.len(), bucket.members.remove(member));
+            if value.is_some() {
+                self.store_bucket(keys, bucket, count);
+            }
+            return Ok(value);
+        }
         match self {
             Self::Small(members) => Ok(members.remove(member)),
-            Self::Large { rows, count, rehash } => {
+            Self::Large {
+                rows, count, rehash, ..
+            } => {
                 let name = name_of(rehash, member);
                 let Some(row) = rows.get(keys, &name)? else {
                     return Ok(None);
@@ -345,6 +483,7 @@ impl Members {
     ) -> Box<dyn Iterator<Item = Result<Member, EngineError>> + 'k> {
         match self {
             Self::Small(members) => Box::new(members.iter().map(Ok)),
+            _ if self.has_buckets() => Box::new(one_by_one(self.positions(keys, 0))),
             Self::Large { rows, rehash, .. } => {
                 let (mut scan, mut long) = (rehash.scan(rows, keys, 0..POSITIONS), Vec::new().into_iter());
                 Box::new(std::iter::from_fn(move || {
@@ -369,7 +508,13 @@ impl Members {
 
     /// Announces that all members will be read. See [`Rows::prefetch`].
     pub(crate) fn prefetch(&self, keys: &Keys<'_, '_>) {
-        if let (Self::Large { rows, count, rehash }, true) = (self, keys.spans_shards) {
+        if let (
+            Self::Large {
+                rows, count, rehash, ..
+            },
+            true,
+        ) = (self, keys.spans_shards)
+        {
             for [start, end] in rehash.name_ranges(0..POSITIONS) {
                 rows.prefetch(keys, &start, &end, *count);
             }
@@ -413,11 +558,27 @@ impl Members {
             Self::Small(members) => members
                 .visit(|member, value| visitor(cursor, member, value))
                 .map(drop),
-            Self::Large { rows, rehash, .. } => {
-                rehash.visit(rows, keys, cursor..POSITIONS, |position, rest, row| match rest {
-                    [IN_KEY, member @ ..] => visitor(position, member, row),
+            Self::Large {
+                rows,
+                rehash,
+                buckets,
+                ..
+            } => {
+                let positions = buckets.scan_start(cursor)..POSITIONS;
+                rehash.visit(rows, keys, positions, |at, rest, row| match rest {
+                    [BUCKET] => {
+                        let members = Packed::decode(Bytes::copy_from_slice(row))?.by_position(position);
+                        for (at, [member, value]) in members.into_iter().filter(|(at, _)| *at >= cursor) {
+                            if !visitor(at, &row[member], &row[value])? {
+                                return Ok(false);
+                            }
+                        }
+                        Ok(true)
+                    }
+                    _ if at < cursor => Ok(true),
+                    [IN_KEY, member @ ..] => visitor(at, member, row),
                     _ => Packed::decode(Bytes::copy_from_slice(row))?
-                        .visit(|member, value| visitor(position, member, value)),
+                        .visit(|member, value| visitor(at, member, value)),
                 })
             }
         }
@@ -428,14 +589,39 @@ impl Members {
             Self::Small(members) => {
                 Box::new(std::iter::once(Ok((positions.start, members.iter().collect()))))
             }
-            Self::Large { rows, rehash, .. } => Box::new(rehash.scan(rows, keys, positions).map(|found| {
-                let (position, (mut rest, row)) = found?;
-                let members = match rest.get_u8() {
-                    IN_KEY => [(rest, row)].into(),
-                    _ => members_of(row)?.into(),
-                };
-                Ok((position, members))
-            })),
+            Self::Large {
+                rows,
+                rehash,
+                buckets,
+                ..
+            } => {
+                let mut rows = rehash.scan(rows, keys, buckets.scan_start(positions.start)..positions.end);
+                let (mut bucket, mut in_bucket) = (Bytes::new(), Vec::new().into_iter());
+                Box::new(std::iter::from_fn(move || {
+                    loop {
+                        if let Some((at, places)) = in_bucket.find(|(at, _)| positions.contains(at)) {
+                            let [member, value] =
+                                <[Range<usize>; 2]>::map(places, |place| bucket.slice(place));
+                            return Some(Ok((at, [(member, value)].into())));
+                        }
+                        let (at, (mut rest, row)) = match rows.next()? {
+                            Ok(found) => found,
+                            Err(error) => return Some(Err(error)),
+                        };
+                        match rest.get_u8() {
+                            BUCKET => match Packed::decode(row.clone()) {
+                                Ok(members) => {
+                                    (bucket, in_bucket) = (row, members.by_position(position).into_iter())
+                                }
+                                Err(error) => return Some(Err(error)),
+                            },
+                            _ if at < positions.start => {}
+                            IN_KEY => return Some(Ok((at, [(rest, row)].into()))),
+                            _ => return Some(members_of(row).map(|members| (at, members.into()))),
+                        }
+                    }
+                }))
+            }
         }
     }
 
@@ -498,7 +684,12 @@ impl Members {
         for (name, members) in long {
             rows.put(keys, &name, row_of(&members));
         }
-        Ok(Self::Large { rows, count, rehash })
+        Ok(Self::Large {
+            rows,
+            count,
+            rehash,
+            buckets: Buckets::default(),
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The collection types: lists, sets, sorted sets, hashes and streams.
 //!
-//! A *small* collection is stored inline in its key's value. A *large* one has rows of its own, each with one member or with many
+//! A *small* collection is stored inline in its key's value. A *large* one has rows of its own, each with one member, a bucket of members, or many
 //! elements of a list or a stream. They are under a *generation*: a number that no other collection of the shard has ever had. The key's value then
 //! holds the generation and a header with things like the count. So deleting, renaming or expiring a
 //! collection takes constant time, and garbage collection removes its rows later.
@@ -9,11 +9,13 @@
 //! type has its own way of keeping reads away from tombstones; docs/adr/0007-collections.md compares them.
 
 mod access;
+mod buckets;
 mod check;
 mod common;
 mod distinct;
 mod excluded;
 mod field_expiry;
+mod filling;
 mod hash;
 mod list;
 mod live;

@@ -1,4 +1,4 @@
-//! The members of a small collection, in their stored encoding. Most commands use one of them, so they are searched and
+//! The members of a small collection or of a bucket, in their stored encoding. Most commands use one of them, so they are searched and
 //! changed in place: decoding all would cost two reference counts for each.
 
 use std::ops::Range;
@@ -67,6 +67,11 @@ impl Packed {
         self.count
     }
 
+    /// The length of all members and values.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = Member> {
         places(&self.encoded).map(|place| (self.encoded.slice(place.member), self.encoded.slice(place.value)))
     }
@@ -82,6 +87,16 @@ impl Packed {
             }
         }
         Ok(true)
+    }
+
+    /// The position of each member, and where it and its value lie in the encoding, in the order of the positions.
+    pub(super) fn by_position(&self, position: fn(&[u8]) -> u64) -> Vec<(u64, [Range<usize>; 2])> {
+        let mut all = Vec::with_capacity(self.count);
+        let with_position =
+            |PairOffsets { member, value, .. }| (position(&self.encoded[member.clone()]), [member, value]);
+        all.extend(places(&self.encoded).map(with_position));
+        all.sort_by_key(|(position, _)| *position);
+        all
     }
 
     pub(super) fn get(&self, member: &[u8]) -> Option<Bytes> {

@@ -54,6 +54,15 @@ impl Rows {
         })
     }
 
+    /// Allocates a generation for a copy. It gives out no [number](Self::new_number) that the original has.
+    pub(super) fn for_copy(&self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<Self, EngineError> {
+        let changes = self.changes;
+        Ok(Self {
+            changes,
+            ..Self::new(keys, slot)?
+        })
+    }
+
     /// Reads what [`Rows::encode`] writes, and returns the rest.
     pub(crate) fn decode(payload: &Bytes, slot: u16) -> Result<(Self, Bytes), EngineError> {
         let numbers = payload

@@ -9,8 +9,9 @@ use super::time::Unit;
 use super::{Args, Compact, Done, Failure, Function, Parsed, Stop, Words, commands};
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, List, Members, Set, SortedSet};
+use crate::encodings::is_old;
 use crate::keys::{Class, Keys, Steps};
-use crate::layout::{EncodingLevel, Kind, Stored, slot_of};
+use crate::layout::{EncodingLevel, Kind, Stored, generations_of, slot_of};
 use crate::txn::Order;
 
 commands! {
@@ -334,7 +335,11 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     }
     let is_free = replace || keys.find(to)?.is_none();
     if is_free {
-        if keys.spans_shards || is_copied_by_rows(keys, &stored)? {
+        if !keys.spans_shards && is_copied_in_bulk(keys, &stored)? {
+            // The databases of one shard other than 0 share the rows of their elements.
+            let copy = keys.copy_in_database(from, to, &stored)?;
+            keys.put_stored(to, &copy)?;
+        } else if keys.spans_shards || stored.is_chunked || matches!(stored.kind, Kind::Json | Kind::Bloom) {
             let copy = keys.copy_elements((location, from), to, &stored)?;
             keys.put_stored(to, &copy)?;
         } else {
@@ -349,24 +354,31 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     Ok(())
 }
 
-/// Whether COPY takes a value's rows as they are. That is the faster way, but it scans the tombstones of all that were removed.
-fn is_copied_by_rows(keys: &mut Keys<'_, '_>, stored: &Stored) -> Result<bool, Stop> {
+/// Whether COPY takes a collection's rows or pages as they are. That is the faster way, but it may scan the tombstones of all
+/// that were removed.
+fn is_copied_in_bulk(keys: &mut Keys<'_, '_>, stored: &Stored) -> Result<bool, Stop> {
+    let payload = &stored.payload;
+    if generations_of(stored).next().is_none()
+        || !keys.creates(EncodingLevel::Packed)?
+        || is_old(stored, EncodingLevel::Packed)
+    {
+        return Ok(false);
+    }
     Ok(match stored.kind {
-        Kind::String => stored.is_chunked,
-        Kind::Json | Kind::Bloom => true,
-        Kind::List if keys.creates(EncodingLevel::Packed)? => {
-            List::decode(&stored.payload, 0)?.has_few_tombstones()
+        Kind::String | Kind::Json | Kind::Bloom => false,
+        Kind::List => List::decode(payload, 0)?.has_few_tombstones(),
+        Kind::Stream => Stream::decode(payload, 0)?.has_few_tombstones(),
+        Kind::SortedSet => SortedSet::decode(payload, 0)?.members().has_few_tombstones(),
+        // Without a tree, only the present members are read.
+        Kind::Set | Kind::Hash => {
+            stored.field_times().is_none() || Hash::decode(payload, 0)?.has_few_tombstones()
         }
-        Kind::Stream if keys.creates(EncodingLevel::Packed)? => {
-            Stream::decode(&stored.payload, 0)?.has_few_tombstones()
-        }
-        _ => false,
     })
 }
 
 /// Copies a value to the key `to` by adding each element anew. `slot` is the source key's slot.
 fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> Done {
-    if crate::layout::value::generations_of(stored).next().is_none() {
+    if generations_of(stored).next().is_none() {
         return keys.put_stored(to, stored);
     }
     let to_slot = slot_of(to);

@@ -8,7 +8,7 @@ use quorate_storage::engine::EngineError;
 use super::limits::{check_reply, reply_popped};
 use super::read_all::whole;
 use super::{Args, Done, Failure, Function, Stop, commands, scan};
-use crate::collections::{Distinct, Excluded, Lookups, Set};
+use crate::collections::{Distinct, Excluded, Lookups, Members, Set};
 use crate::keys::misses::{is_in_all, try_each};
 use crate::keys::{Class, Keys, Sink, Steps, absent_if_missed};
 use crate::layout::{malformed, slot_of};
@@ -434,6 +434,12 @@ fn store(
     let (mut set, slot) = (Set::default(), slot_of(target));
     let is_union = args.is(0, "sunionstore");
     let mut add = |(): &mut (), keys: &mut Keys<'_, '_>, members: Vec<Bytes>| {
+        if set.0.len() == 0
+            && let Some(first) = Members::set_in_buckets(keys, slot, &members)?
+        {
+            set = Set(first);
+            return Ok(());
+        }
         for member in members {
             if !is_union || set.0.get(keys, &member)?.is_none() {
                 set.0.insert_new(keys, slot, &member, Bytes::new())?;

@@ -18,7 +18,7 @@ const STEP_PART: usize = 128;
 /// How a command's steps count, and whether old log entries may take several.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Steps {
-    /// They write the same rows as one step would.
+    /// They write the same rows as one step would, unless they pack them. Only entries with a budget do that.
     Copy,
     /// The same, and their work is [waived](crate::Txn::waive).
     Remove,

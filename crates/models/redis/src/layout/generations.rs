@@ -52,7 +52,7 @@ impl Generations {
     pub fn stage(&mut self, txn: &Txn<'_>) -> Result<Stage, EngineError> {
         let stage = match self.stage {
             Some(stage) => stage,
-            None => Walk::stage(uncounted(txn, || Walk::load(txn, self.space))?.as_ref()),
+            None => Walk::stage(txn.uncounted(|| Walk::load(txn, self.space))?.as_ref()),
         };
         Ok(*self.stage.insert(stage))
     }
@@ -141,7 +141,7 @@ impl Generations {
         if let Some(last) = self.last {
             return Ok(last);
         }
-        let last = match uncounted(txn, || txn.get(&generations_key(self.space)))? {
+        let last = match txn.uncounted(|| txn.get(&generations_key(self.space)))? {
             None => 0,
             Some(bytes) => {
                 let last = <[u8; 8]>::try_from(&bytes[..]).map_err(|_| malformed("count of generations"))?;
@@ -151,14 +151,6 @@ impl Generations {
         self.last = Some(last);
         Ok(last)
     }
-}
-
-/// Reads a row that is then cached. Replicas differ in what they have cached, so it must not count against a command's budget.
-fn uncounted<T>(txn: &Txn<'_>, read: impl FnOnce() -> T) -> T {
-    let start = txn.mark();
-    let found = read();
-    txn.waive(start);
-    found
 }
 
 fn save(txn: &mut Txn<'_>, space: Space, last: u64) {

@@ -12,10 +12,11 @@ use quorate_model_common::txn::ROW_BYTES;
 use quorate_proto::limits;
 use quorate_storage::engine::{EngineError, Pair};
 
-use crate::collections::{Collection as _, FIELD_DEADLINE_MS_MAX, Hash};
+use crate::collections::{Collection as _, FIELD_DEADLINE_MS_MAX, Hash, Members, SortedSet};
+use crate::encodings::is_old;
 use crate::error::Stop;
 use crate::keys::{Keys, Sink, Steps};
-use crate::layout::{Clock, FETCHED, Location, Stored, generation_offsets, slot_of};
+use crate::layout::{Clock, EncodingLevel, FETCHED, Kind, Location, Stored, generation_offsets, slot_of};
 use crate::txn::Order;
 
 /// A cross-shard transaction [defers](crate::keys::deferred_copies) a copy that takes more than this part (1/n) of the least budget.
@@ -71,6 +72,44 @@ impl Keys<'_, '_> {
             copy.payload = [&copy.payload[..at], &new.to_le_bytes(), rest].concat().into();
         }
         Ok(copy)
+    }
+
+    /// Like [`Self::copy_elements`], within the selected database. If that is in one shard, members that have a row each are put
+    /// into buckets.
+    pub(crate) fn copy_in_database(
+        &mut self,
+        from: &[u8],
+        to: &[u8],
+        stored: &Stored,
+    ) -> Result<Stored, EngineError> {
+        let has_members = matches!(stored.kind, Kind::Set | Kind::Hash | Kind::SortedSet);
+        if has_members
+            && !self.spans_shards
+            && self.creates(EncodingLevel::Packed)?
+            && !is_old(stored, EncodingLevel::Packed)
+        {
+            let (from, to, mut payload) = (slot_of(from), slot_of(to), Vec::new());
+            let gains = |members: &Members| members.is_unpacked() || !members.has_few_tombstones();
+            if stored.kind == Kind::SortedSet {
+                let set = SortedSet::decode(&stored.payload, from)?;
+                if gains(set.members()) {
+                    set.copy(self, to)?.encode(&mut payload);
+                }
+            } else {
+                // A set is stored like a hash whose values are empty.
+                let hash = Hash::decode(&stored.payload, from)?;
+                if gains(hash.stored()) {
+                    hash.copy(self, to)?.encode(&mut payload);
+                }
+            }
+            if !payload.is_empty() {
+                return Ok(Stored {
+                    payload: payload.into(),
+                    ..stored.clone()
+                });
+            }
+        }
+        self.copy_elements((self.location, from), to, stored)
     }
 
     /// Copies the rows of one generation to another.
@@ -184,7 +223,7 @@ impl Keys<'_, '_> {
     pub(crate) fn rename(&mut self, from: &[u8], to: &[u8], stored: &Stored) -> Result<(), Stop> {
         // In database 0 the keys of element rows contain the slot, so the rows must be copied.
         if matches!(self.location, Location::Sharded(_)) && slot_of(from) != slot_of(to) {
-            let copy = self.copy_elements((self.location, from), to, stored)?;
+            let copy = self.copy_in_database(from, to, stored)?;
             self.erase(from, self.at(from), stored);
             return self.put_stored(to, &copy);
         }

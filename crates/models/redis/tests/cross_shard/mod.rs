@@ -298,6 +298,23 @@ fn many_elements_of_large_values_take_few_passes() {
 }
 
 #[test]
+fn a_script_that_drains_a_list_takes_few_passes() {
+    for width in [100, 300] {
+        let mut shards = Shards::new();
+        ask(
+            &mut shards,
+            &format!("rpush l {}", many(5000, &format!("{:->width$}", "#"))),
+        );
+        shards.run(&[script_of(&[line("lpop l")], 5000)]);
+        assert!(
+            shards.passes <= 12,
+            "{} passes for elements of {width} bytes",
+            shards.passes
+        );
+    }
+}
+
+#[test]
 fn a_script_that_repeats_an_undone_command_is_cut_off() {
     let mut shards = Shards::new();
     // Each element is too long to share a row.

@@ -119,8 +119,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "F5: a merged shard gives out the right shard's generations again",
         suite: "merges",
         check: "a generation has one use",
-        file: "crates/cluster/redis-shard/src/rows.rs",
-        original: "Generations::new(merged.sessions).raise(txn, `last`)",
+        file: "crates/models/redis/src/layout/generations.rs",
+        original: "self.raise(txn, `last`)",
         replacement: "last.min(0)",
     },
     Mutant {

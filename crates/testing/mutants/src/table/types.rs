@@ -150,7 +150,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "everything",
         check: "a generation has one use",
         file: "crates/models/redis/src/commands/key.rs",
-        original: "if `crate::layout::value::generations_of(stored).next().is_none()` { return keys.put_stored",
+        original: "if `generations_of(stored).next().is_none()` { return keys.put_stored",
         replacement: "true",
     },
     Mutant {

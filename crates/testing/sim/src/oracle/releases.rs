@@ -108,7 +108,7 @@ fn is_known_row(key: &[u8], value: &Bytes) -> bool {
         ([b'b' | b'l', ..], 9) | (b"k" | b"va" | b"vc", _) => true,
         // The controller's rows, and the coordinator's decisions.
         ([b'c', _, _, _, _, kind, ..], _) => b"\0abcdgikmpqrstuv".contains(kind),
-        // Lists and streams have packed elements from version 22 on, as has the shard that creates them.
+        // Collections have packed elements from version 22 on, as has the shard that creates them.
         ([b'd' | b'D', ..], _) if is_packed(value) => false,
         ([b'n', .., b'f'], 6) => value.get(8).is_some_and(|flags| *flags < 4),
         // Other rows of shards.
@@ -126,11 +126,13 @@ fn is_known_row(key: &[u8], value: &Bytes) -> bool {
     }
 }
 
-/// Whether a key's row has a large list or stream with the flag for packed elements, which is the top bit of a number.
+/// Whether a key's row has a large collection with the flag for packed elements, which is the top bit of a number.
 fn is_packed(row: &Bytes) -> bool {
     Stored::decode(row).is_ok_and(|Stored { kind, payload, .. }| {
         let nth = if kind == Kind::List { 3 } else { 4 };
-        matches!(kind, Kind::List | Kind::Stream) && payload[0] == 1 && payload[8 * nth] >= 0x80
+        !matches!(kind, Kind::String | Kind::Json | Kind::Bloom)
+            && payload[0] == 1
+            && payload[8 * nth] >= 0x80
     })
 }
 

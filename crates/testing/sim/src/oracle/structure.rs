@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_model_redis::{self as kv, EncodingLevel, Kind, Spaces, Stored, database_ranges};
+use quorate_proto::decode_pairs;
 use quorate_storage::engine::{Pair, View};
 use quorate_store::SLOTS;
 
@@ -219,22 +220,32 @@ impl Scan<'_> {
         }
         let number = |nth| number(payload, nth);
         // Long members with equal hashes would share a row, but no simulated client has any.
+        // The top bit of the count of members says that there are buckets. Each is a row beside its members.
+        let (count, has_buckets) = (number(3)? & u64::MAX >> 1, number(3)? >> 63 == 1);
+        let after_rehash = 1 + 4 * 8 + if number(2)? >> 63 == 1 { 21 } else { 0 };
+        let buckets = || {
+            Ok::<_, Violation>(if has_buckets {
+                u64::from_le_bytes(field(payload, after_rehash + 1)?)
+            } else {
+                0
+            })
+        };
         let rows = match kind {
             Kind::List => number(4)?.wrapping_sub(number(3)?),
             Kind::SortedSet => {
-                let rehash_bytes = if number(2)? >> 63 == 1 { 21 } else { 0 };
-                let (entries, rows) = match payload.get(1 + 4 * 8 + rehash_bytes..) {
+                let (entries, rows) = match payload.get(after_rehash + if has_buckets { 9 } else { 0 }..) {
                     Some([254, tree @ ..]) => self.tree(place, number(0)?, tree)?,
                     _ => (0, 0),
                 };
                 // A member that is not in the tree has a second row.
-                (number(3)?.saturating_mul(2) + rows).wrapping_sub(entries)
+                (count.saturating_mul(2) + rows + buckets()?).wrapping_sub(entries)
             }
             Kind::Stream if number(2)? >> 63 == 1 => {
                 let tree =
                     |nth: usize| self.tree(place, number(0)?, &field::<12>(payload, 1 + 4 * 8 + 12 * nth)?);
-                (number(3)? & u64::MAX >> 1) + tree(0)?.1 + tree(1)?.1
+                count + tree(0)?.1 + tree(1)?.1
             }
+            Kind::Set | Kind::Hash => count + buckets()?,
             _ => number(3)?,
         };
         let generation = number(0)?;
@@ -274,7 +285,15 @@ impl Scan<'_> {
     fn element(&mut self, (row, value): &Pair) -> Result<(), Violation> {
         let place = place_of(row)?;
         match self.uses.get_mut(&(place, generation_of(row)?)) {
-            Some(Use::Collection(_, found)) => *found += 1,
+            Some(Use::Collection(_, found)) => {
+                let name = &row[HEADER + place.map_or(0, |slot| size_of_val(&slot)) + size_of::<u64>()..];
+                let is_bucket = matches!((name, name.len()), ([..0x41, .., 2], 7) | ([0x41, .., 2], 12));
+                *found += 1 + if is_bucket {
+                    decode_pairs(value.clone()).count() as u64
+                } else {
+                    0
+                };
+            }
             Some(Use::String(length)) => {
                 let first = u64::from(u32::from_be_bytes(field(row, row.len() - 4)?)) * CHUNK_BYTES;
                 if first + value.len() as u64 > (first + CHUNK_BYTES).min(*length) {

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Sequence;
-use super::page::{Describe, Level, Link, Page, Summary};
+use super::editor::is_long;
+use super::page::{Describe, Level, Link, Page, Summary, damaged};
 use crate::collections::Rows;
 use crate::collections::common::flattened;
 use crate::keys::Keys;
@@ -14,7 +15,7 @@ use crate::keys::misses::is_missed_element;
 use crate::txn::Order;
 
 /// When a cross-shard transaction meets a page that its coordinator has not fetched, it asks for this many further ones, and
-/// `AHEAD_FACTOR` more for each that it has read. So the number of round trips is logarithmic.
+/// `AHEAD_FACTOR` more for each row that it has read with that cursor, or changed. So the number of round trips is logarithmic.
 const AHEAD_PAGES: usize = 32;
 const AHEAD_FACTOR: usize = 4;
 
@@ -39,6 +40,7 @@ pub(super) enum Source {
 }
 
 /// The selected elements of one page.
+#[derive(Clone, Debug)]
 pub(super) struct Leaf {
     /// The index of the first one. If there is none, the index at which it would be.
     pub(super) index: u64,
@@ -58,6 +60,8 @@ pub(crate) struct Cursor<'k, 't, 'v> {
     /// The next page is the last one.
     pub(super) unread: Vec<Unread>,
     pages_read: usize,
+    /// Whether it yields all elements of the pages that have selected ones.
+    keeps_whole_pages: bool,
 }
 
 impl Sequence {
@@ -84,6 +88,7 @@ impl Sequence {
             order,
             unread: Vec::new(),
             pages_read: 0,
+            keeps_whole_pages: false,
         };
         let pages = self.inline_pages().filter_map(|(height, end)| {
             let page = &self.ends[height][end as usize];
@@ -91,6 +96,46 @@ impl Sequence {
         });
         cursor.add_selected(0, pages);
         cursor
+    }
+
+    /// The index and the bytes of the element with a key. Only that element counts as held by the command, not its page.
+    pub(crate) fn find(
+        &self,
+        rows: &Rows,
+        keys: &Keys<'_, '_>,
+        key: u128,
+    ) -> Result<Option<(u64, Bytes)>, EngineError> {
+        let (start, mut recent) = (keys.txn.mark(), self.recent.borrow_mut());
+        let key_at = |leaf: &Leaf, place: &Range<usize>| {
+            (self.describe)(&leaf.bytes[place.clone()]).map_or(0, |(key, _)| key)
+        };
+        let spans = |leaf: &Leaf| {
+            let ends = leaf.places.first().zip(leaf.places.last());
+            ends.is_some_and(|(first, last)| (key_at(leaf, first)..=key_at(leaf, last)).contains(&key))
+        };
+        if !recent.as_ref().is_some_and(spans) {
+            let mut cursor = self.select(rows, keys, Selection::Keys(key..=key), Order::Ascending);
+            cursor.keeps_whole_pages = true;
+            *recent = cursor.next_leaf()?;
+            keys.txn.release_reads(start);
+        }
+        let Some((leaf, Ok(nth))) = (recent.as_ref()).map(|leaf| {
+            (
+                leaf,
+                leaf.places
+                    .binary_search_by_key(&key, |place| key_at(leaf, place)),
+            )
+        }) else {
+            return Ok(None);
+        };
+        let element = leaf.bytes.slice(leaf.places[nth].clone());
+        keys.txn.keep_part(start, element.len())?;
+        let element = if is_long(&element) {
+            element
+        } else {
+            Bytes::copy_from_slice(&element)
+        };
+        Ok(Some((leaf.index + nth as u64, element)))
     }
 
     /// How many elements have a key less than this one.
@@ -157,8 +202,8 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
     }
 
     /// Reads further pages only so that the coordinator notes those that it lacks.
-    fn read_ahead(&mut self) {
-        for _ in 0..AHEAD_PAGES + AHEAD_FACTOR * self.pages_read {
+    pub(super) fn read_ahead(&mut self) {
+        for _ in 0..AHEAD_PAGES + AHEAD_FACTOR * (self.pages_read + self.keys.txn.len()) {
             let Some(next) = self.unread.pop() else { return };
             if self.open(next).is_err_and(|error| !is_missed_element(&error)) {
                 return;
@@ -196,7 +241,10 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
                 .map(|()| None);
         }
         let mut places = page.places(height)?;
-        let (first, last) = (*self.bounds.start(), *self.bounds.end());
+        let (first, last) = match self.keeps_whole_pages {
+            true => (0, u128::MAX),
+            false => self.bounds.clone().into_inner(),
+        };
         let start = self.count_while(&page, &places, index, |position| position < first)?;
         places.truncate(self.count_while(&page, &places, index, |position| position <= last)?);
         places.drain(..start);
@@ -210,7 +258,7 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
     /// Adds the pages of those links that may lead to selected elements. The first link's elements begin at `index`.
     fn add_links(&mut self, mut index: u64, level: Level, page: &Page) -> Result<(), EngineError> {
         // The links before the first of those are decoded no further than is needed to pass them.
-        let (mut first, mut first_index) = (0, index);
+        let (mut first, mut first_index, end) = (0, index, index + page.summary.count);
         for (nth, place) in page.parse().enumerate() {
             let link = &page.bytes[place?];
             let start = if self.is_by_key {
@@ -232,8 +280,13 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
                 Source::Row(link.map_err(|error| failure = Err(error)).ok()?),
             ))
         });
-        self.add_selected(first_index, links);
-        failure
+        let reached = self.add_selected(first_index, links);
+        failure.and(
+            reached
+                .is_none_or(|reached| reached == end)
+                .then_some(())
+                .ok_or_else(damaged),
+        )
     }
 
     /// A binary search: how many of a page's elements, from the first on, have a key or index that `holds`.
@@ -271,9 +324,10 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
         }
     }
 
-    /// Of consecutive pages whose elements begin at `index`, adds those that may have selected ones.
-    fn add_selected(&mut self, mut index: u64, pages: impl Iterator<Item = (usize, Source)>) {
-        let others = self.unread.len();
+    /// Of consecutive pages whose elements begin at `index`, adds those that may have selected ones. Returns the index after the
+    /// last page, unless the selection ends before that page.
+    fn add_selected(&mut self, mut index: u64, pages: impl Iterator<Item = (usize, Source)>) -> Option<u64> {
+        let (others, mut has_all) = (self.unread.len(), true);
         for (height, source) in pages {
             let page = Unread {
                 index,
@@ -283,6 +337,7 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
             index += page.source.summary().count;
             let start = self.start_of(&page);
             if start > *self.bounds.end() {
+                has_all = false;
                 break;
             }
             if start <= *self.bounds.start() {
@@ -293,6 +348,7 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
         if self.order == Order::Ascending {
             self.unread[others..].reverse();
         }
+        has_all.then_some(index)
     }
 }
 

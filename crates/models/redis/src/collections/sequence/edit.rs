@@ -7,10 +7,11 @@ use quorate_storage::engine::EngineError;
 
 use super::editor::{Editor, LEAF_BYTES, Splice, is_long, page_bytes};
 use super::page::{Level, Page};
-use super::{End, Sequence};
+use super::{End, Selection, Sequence};
 use crate::collections::Rows;
 use crate::keys::Keys;
-use crate::keys::misses::try_each;
+use crate::keys::misses::{is_missed_element, try_each};
+use crate::txn::Order;
 
 /// The size of an inline page of elements, and of one of links. Each write rewrites the key's row, so they are small.
 const INLINE_LEAF_BYTES: usize = 512;
@@ -31,12 +32,12 @@ impl Sequence {
         elements: impl IntoIterator<Item = Bytes>,
     ) -> Result<(), EngineError> {
         let (level, mut elements) = (self.level(0), elements.into_iter().peekable());
-        edit(rows, keys, |editor| {
+        self.edit(rows, keys, |sequence, editor| {
             while let Some(first) = elements.next() {
                 if is_long(&first) {
-                    self.spill_leaf(editor, end)?;
+                    sequence.spill_leaf(editor, end)?;
                     let link = editor.write_items(level, &[first], None)?;
-                    self.add(editor, (1, end), link)?;
+                    sequence.add(editor, (1, end), link)?;
                     continue;
                 }
                 let (mut step, mut size) = (vec![first], 0);
@@ -46,7 +47,7 @@ impl Sequence {
                 if end == End::Left {
                     step.reverse();
                 }
-                self.add(editor, (0, end), level.page_of(&step)?)?;
+                sequence.add(editor, (0, end), level.page_of(&step)?)?;
             }
             Ok(())
         })
@@ -60,13 +61,13 @@ impl Sequence {
         (index, replaces): (u64, bool),
         element: Bytes,
     ) -> Result<(), EngineError> {
-        edit(rows, keys, |editor| {
+        self.edit(rows, keys, |sequence, editor| {
             if is_long(&element) {
-                self.spill_leaf(editor, End::Left)?;
-                self.spill_leaf(editor, End::Right)?;
+                sequence.spill_leaf(editor, End::Left)?;
+                sequence.spill_leaf(editor, End::Right)?;
             }
             let removed = index..index + u64::from(replaces);
-            self.splice(
+            sequence.splice(
                 editor,
                 Splice {
                     removed: &[removed],
@@ -89,12 +90,12 @@ impl Sequence {
         let (start, ends) = (
             keys.txn.mark(),
             [
-                (End::Left, first.start == 0),
-                (End::Right, last.end == self.len()),
+                (End::Left, Order::Ascending, first.start == 0),
+                (End::Right, Order::Descending, last.end == self.len()),
             ],
         );
-        edit(rows, keys, |editor| {
-            self.splice(
+        self.edit(rows, keys, |sequence, editor| {
+            sequence.splice(
                 editor,
                 Splice {
                     removed,
@@ -102,8 +103,21 @@ impl Sequence {
                 },
             )?;
             // More is likely to be removed at the same end.
-            let mut cut = ends.into_iter().filter(|(_, is_cut)| *is_cut);
-            cut.try_for_each(|(end, _)| self.refill(editor, (0, end)))
+            for (end, inwards, _) in ends.into_iter().filter(|(.., is_cut)| *is_cut) {
+                sequence.refill(editor, (0, end)).inspect_err(|error| {
+                    if is_missed_element(error) {
+                        sequence
+                            .select(
+                                editor.rows,
+                                editor.keys,
+                                Selection::Indexes(0..sequence.len()),
+                                inwards,
+                            )
+                            .read_ahead();
+                    }
+                })?;
+            }
+            Ok(())
         })?;
         while self
             .ends
@@ -114,7 +128,22 @@ impl Sequence {
         Ok(())
     }
 
-    pub(super) fn level(&self, height: usize) -> Level {
+    /// Runs a change, which keeps none of the pages that it reads.
+    fn edit(
+        &mut self,
+        rows: &mut Rows,
+        keys: &mut Keys<'_, '_>,
+        change: impl FnOnce(&mut Self, &mut Editor<'_, '_, '_>) -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        let held = keys.txn.set_holds_reads(false);
+        *self.recent.get_mut() = None;
+        rows.count_change();
+        change(self, &mut Editor { rows, keys })?;
+        keys.txn.set_holds_reads(held);
+        Ok(())
+    }
+
+    fn level(&self, height: usize) -> Level {
         Level {
             height,
             describe: self.describe,
@@ -230,19 +259,6 @@ impl Sequence {
         changed.sort_by_key(|((height, _), _)| std::cmp::Reverse(*height));
         (changed.into_iter()).try_for_each(|(at, page)| self.add(editor, at, page))
     }
-}
-
-/// Runs a change, which keeps none of the pages that it reads.
-fn edit(
-    rows: &mut Rows,
-    keys: &mut Keys<'_, '_>,
-    change: impl FnOnce(&mut Editor<'_, '_, '_>) -> Result<(), EngineError>,
-) -> Result<(), EngineError> {
-    let held = keys.txn.set_holds_reads(false);
-    rows.count_change();
-    change(&mut Editor { rows, keys })?;
-    keys.txn.set_holds_reads(held);
-    Ok(())
 }
 
 pub(super) fn inline_bytes(height: usize) -> usize {

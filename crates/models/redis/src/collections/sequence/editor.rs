@@ -15,7 +15,7 @@ use crate::keys::misses::try_each;
 pub(super) const LEAF_BYTES: usize = 2048;
 const BRANCH_BYTES: usize = 1024;
 /// A longer element gets a row of its own. To rewrite it with its neighbors would cost more than the row.
-pub(crate) const SHARED_BYTES_MAX: usize = 200;
+pub(super) const SHARED_BYTES_MAX: usize = 200;
 
 /// The rows of one sequence. Its methods that store pages return a page with the links to them.
 pub(super) struct Editor<'e, 't, 'v> {

@@ -28,19 +28,21 @@ mod edit;
 mod editor;
 mod page;
 
+use std::cell::RefCell;
+
 use bytes::{Buf as _, Bytes};
 use quorate_proto::encode_number;
 use quorate_storage::engine::EngineError;
 
+use self::cursor::Leaf;
 use self::page::{Describe, Page, Summary, damaged};
 
 pub(crate) use check::RowReader;
 pub(crate) use cursor::{Cursor, Selection};
 pub(crate) use differences::visit_differences;
-pub(crate) use editor::SHARED_BYTES_MAX;
 pub(crate) use page::{encode_key, take_key, take_number};
 
-/// More heights than this mean damage: each multiplies the length by more than ten.
+/// More heights than this mean damage. A new one is needed only when that below has had several full pages.
 const HEIGHTS_MAX: u64 = 32;
 
 /// An end of a sequence.
@@ -58,6 +60,8 @@ pub(crate) struct Sequence {
     /// For each height, the inline page of each [`End`].
     ends: Vec<[Page; 2]>,
     describe: Describe,
+    /// The page in which [`Self::find`] has looked last, until the next write. Commands look for ascending keys.
+    recent: RefCell<Option<Leaf>>,
 }
 
 impl Sequence {
@@ -65,6 +69,7 @@ impl Sequence {
         Self {
             ends: Vec::new(),
             describe,
+            recent: RefCell::default(),
         }
     }
 
@@ -81,7 +86,10 @@ impl Sequence {
         }
         let read = from.len() - rest.len();
         from.advance(read);
-        Ok(Self { ends, describe })
+        Ok(Self {
+            ends,
+            ..Self::new(describe)
+        })
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {

@@ -88,6 +88,9 @@ impl Collection for SortedSet {
 impl SortedSet {
     /// Builds a set from distinct members. `slot` is the key's slot.
     pub(crate) fn of(keys: &mut Keys<'_, '_>, slot: u16, mut all: Vec<Scored>) -> Result<Self, EngineError> {
+        if let Some(set) = Self::in_buckets(keys, slot, &mut all)? {
+            return Ok(set);
+        }
         let mut set = Self::default();
         if all.len() <= SMALL_ELEMENTS_MAX || !keys.creates(EncodingLevel::Indexed)? {
             for (member, score) in all {
@@ -100,6 +103,37 @@ impl SortedSet {
         }
         set.build_tree(keys, &mut all)?;
         Ok(set)
+    }
+
+    /// As [`Members::in_buckets`]. If a member is there twice, the result is shorter than `all`, and must not be used.
+    pub(crate) fn in_buckets(
+        keys: &mut Keys<'_, '_>,
+        slot: u16,
+        all: &mut [Scored],
+    ) -> Result<Option<Self>, EngineError> {
+        let pairs = all
+            .iter()
+            .map(|(member, score)| (member.clone(), value_of(*score)));
+        let Some(members) = Members::in_buckets(keys, slot, pairs)? else {
+            return Ok(None);
+        };
+        let mut set = Self {
+            members,
+            ..Self::default()
+        };
+        if set.len() == all.len() as u64 {
+            set.build_tree(keys, all)?;
+        }
+        Ok(Some(set))
+    }
+
+    /// See [`Members::copy`]. The set must not be [old](Self::is_old).
+    pub(crate) fn copy(&self, keys: &mut Keys<'_, '_>, slot: u16) -> Result<Self, EngineError> {
+        Ok(Self {
+            members: self.members.copy(keys, slot, true)?,
+            tree: self.tree,
+            legacy: None,
+        })
     }
 
     pub(crate) fn len(&self) -> u64 {

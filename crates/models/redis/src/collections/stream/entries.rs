@@ -23,7 +23,7 @@ use super::table::Table;
 use crate::collections::End;
 use crate::collections::common::next_to_convert;
 use crate::collections::sequence::{
-    Cursor, RowReader, SHARED_BYTES_MAX, Selection, Sequence, encode_key, take_key, take_number,
+    Cursor, RowReader, Selection, Sequence, encode_key, take_key, take_number,
 };
 use crate::keys::Keys;
 use crate::txn::Order;
@@ -162,18 +162,9 @@ impl Entries {
         keys: &Keys<'_, '_>,
         id: Id,
     ) -> Result<Option<(u64, Bytes)>, EngineError> {
-        let (start, cursor) = (
-            keys.txn.mark(),
-            self.select(table, keys, &(id..=id), Order::Ascending),
-        );
-        let mut found = cursor.and_then(|cursor| cursor.elements().next()).transpose()?;
-        // The caller may keep many entries, which must not keep their pages.
-        let Some((index, entry)) = found.take_if(|(_, entry)| entry.len() <= SHARED_BYTES_MAX) else {
-            return Ok(found);
-        };
-        keys.txn.release_reads(start);
-        keys.txn.hold(entry.len())?;
-        Ok(Some((index, Bytes::copy_from_slice(&entry))))
+        table
+            .rows()
+            .map_or(Ok(None), |rows| self.packed.find(rows, keys, id.0))
     }
 
     /// An entry's mark and its encoded fields.

@@ -19,6 +19,8 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
+    /// The start and the end of the names of all rows of trees.
+    pub(crate) const NAMES: [&[u8]; 2] = [&[TREE], &[TREE + 1]];
     pub(crate) const ENCODED_BYTES: usize = NUMBER_BYTES + COUNT_BYTES;
 
     /// Reads the first [`Self::ENCODED_BYTES`].

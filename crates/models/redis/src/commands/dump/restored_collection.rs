@@ -151,9 +151,45 @@ impl Parts {
 }
 
 impl Built {
+    /// Takes a whole value at once if it can be stored in buckets. Returns what is left of it.
+    fn take_in_buckets(
+        &mut self,
+        keys: &mut Keys<'_, '_>,
+        slot: u16,
+        mut whole: Value,
+    ) -> Result<Value, Stop> {
+        let count = match &mut whole {
+            Value::Set(all) => {
+                Members::set_in_buckets(keys, slot, all)?.map(|members| self.take_members(members))
+            }
+            Value::Hash(all) => Members::in_buckets(keys, slot, all.iter().cloned())?
+                .map(|members| self.take_members(members)),
+            Value::SortedSet(all) => SortedSet::in_buckets(keys, slot, all)?.map(|set| {
+                self.sorted = set;
+                self.sorted.len()
+            }),
+            _ => None,
+        };
+        match count {
+            None => Ok(whole),
+            Some(count) if count == whole.elements() as u64 => Ok(Value::new(whole.kind())),
+            // The payload has a member twice.
+            Some(_) => Err(BAD_FORMAT.into()),
+        }
+    }
+
+    fn take_members(&mut self, members: Members) -> u64 {
+        self.members = members;
+        self.members.len()
+    }
+
     /// Adds a part. With the last one, it replaces the key's value.
     fn add(&mut self, keys: &mut Keys<'_, '_>, key: &Bytes, part: Value, is_last: bool) -> Done {
         let (slot, is_timed, kind) = (slot_of(key), matches!(part, Value::TimedHash(_)), part.kind());
+        let part = match is_last && self.members.len() + self.sorted.len() == 0 {
+            true => self.take_in_buckets(keys, slot, part)?,
+            false => part,
+        };
         match part {
             Value::String(payload) => {
                 let stored = Stored {
