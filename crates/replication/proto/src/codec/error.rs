@@ -36,7 +36,9 @@ pub enum DecodeProblem {
     #[error("unknown tag {0}")]
     UnknownTag(u8),
     /// A format version that this build does not read.
-    #[error("format version {found} is not known here, the newest known is {newest}")]
+    #[error(
+        "format version {found} is not known here, the newest known is {newest}, so it takes a newer release"
+    )]
     UnknownVersion {
         /// What the input says.
         found: u8,
