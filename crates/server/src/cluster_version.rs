@@ -33,6 +33,10 @@ pub(crate) const PREVIOUS_RELEASE: &str = "0.1.5";
 /// How long a peer may take to answer.
 const INQUIRY_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// The id under which an existing store asks. An inquiry under its own id would look like that of a store whose directory was
+/// wiped, and the peers would warn of that.
+const STRANGER: StoreId = StoreId(u64::MAX);
+
 /// What a peer has said about a store that is about to start.
 pub(crate) struct PeerAnswer {
     pub(crate) peer: StoreId,
@@ -124,7 +128,8 @@ pub(crate) fn ask_peers(
 ) -> Result<Option<u16>, RunError> {
     let mut peers = data_dir::peers_in(&config.data)?;
     peers.extend(address_book::given(config));
-    of_peers(own.cluster, &inquire(&peers, (own.cluster, own.store), tls))
+    peers.remove(&own.store);
+    of_peers(own.cluster, &inquire(&peers, (own.cluster, STRANGER), tls))
         .map_err(RunError::older_peer(config))
 }
 
