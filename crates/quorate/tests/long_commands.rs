@@ -86,7 +86,7 @@ fn jobs_apply_a_long_command_on_all_replicas_and_it_survives_a_kill() {
 
 #[test]
 fn long_reads_are_jobs_and_keep_their_place_in_a_pipeline_on_every_node() {
-    const COUNT: usize = 5000;
+    const COUNT: usize = 50_000;
     let cluster = Cluster::start(3, &["--request-timeout-ms=50000"]);
     fill(&mut Piped::to(&cluster), "RPUSH l", COUNT, |n| format!("{n:020}"));
     let all: Vec<_> = (0..COUNT).map(|n| bulk(&format!("{n:020}"))).collect();

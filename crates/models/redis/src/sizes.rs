@@ -1,13 +1,14 @@
 //! How large the values of a request are, so that a leader can estimate its work before it admits it.
 //!
 //! A command of three words, such as COPY, may read and write millions of rows. The head of a value tells how many it
-//! has, at the price of one lookup.
+//! has, at the price of one lookup. An element counts as a row even where it shares one, since many commands work on each.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use quorate_model_common::budget::BYTES_PER_ROW;
 use quorate_storage::engine::View;
 
-use crate::collections::Rows;
+use crate::collections::stream::Stream;
+use crate::collections::{Collection as _, List, Members, Rows};
 use crate::commands::{self, spec::KeySpec};
 use crate::layout::databases::Databases;
 use crate::layout::{FieldTimes, Kind, LARGE, Location, Spaces, Stored};
@@ -56,13 +57,15 @@ fn rows_of(stored: &Stored) -> Option<u64> {
     let Some(head) = payload.strip_prefix(&[LARGE]) else {
         return Some((payload.len() / ELEMENT_BYTES) as u64);
     };
-    // Every type begins its own part of the head with a count, but for a list, which has its two ends there.
-    let (_, own) = Rows::decode(&stored.payload.slice_ref(head), 0).ok()?;
-    let number = |nth: usize| own.as_chunks().0.get(nth).copied().map(u64::from_le_bytes);
+    let (payload, head) = (stored.payload.slice_ref(payload), stored.payload.slice_ref(head));
+    let first_number = || Rows::decode(&head, 0).ok()?.1.try_get_u64_le().ok();
     match stored.kind {
-        Kind::List => Some(number(1)?.wrapping_sub(number(0)?)),
-        Kind::Json => Some(number(0)?.saturating_mul(ROWS_PER_CHUNK)),
-        _ => number(0),
+        Kind::List => Some(List::decode(&payload, 0).ok()?.len()),
+        Kind::Stream => Some(Stream::decode(&payload, 0).ok()?.size()),
+        Kind::Set | Kind::SortedSet | Kind::Hash => Some(Members::decode_front(&payload, 0).ok()?.0.len()),
+        // These begin their own part of the head with a count.
+        Kind::Json => Some(first_number()?.saturating_mul(ROWS_PER_CHUNK)),
+        _ => first_number(),
     }
 }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_model_redis::backup::{KeyPrefix, KeyValue};
 use quorate_model_redis::{
-    EncodingLevel, Generations, Kind, Order, Space, Stored, Txn, apply, check_pages, commands, data_key,
-    element_range, encodings,
+    EncodingLevel, Generations, Kind, Order, Space, Spaces, Stored, Txn, apply, check_pages, commands,
+    data_key, element_range, encodings, sizes,
 };
 use quorate_proto::{Answer, Op, Run, Token, decode_elements};
 use quorate_random::Rng;
@@ -515,6 +515,35 @@ fn a_damaged_page_is_an_error() {
             let mut txn = Txn::new(&shard.engine);
             txn.change(row.clone(), damaged);
             assert!(apply(&mut txn, SPACE, 1, &mut Generations::new(SPACE), &op).is_err());
+        }
+    }
+}
+
+/// Admission control guesses a command's work from the heads of its keys.
+#[test]
+fn the_head_of_a_key_tells_its_size_in_every_encoding() {
+    for level in [EncodingLevel::Indexed, EncodingLevel::Packed] {
+        for add in [
+            "rpush k #",
+            "sadd k #",
+            "zadd k 1 #",
+            "hset k # v",
+            "xadd k * f #",
+        ] {
+            let mut shard = Shard::new(level);
+            for number in 0..1000 {
+                shard.run(&add.replace('#', &number.to_string()));
+            }
+            shard.run("copy k copy");
+            let spaces = Spaces {
+                data: SPACE,
+                sessions: SPACE,
+                only: None,
+            };
+            for key in ["k", "copy"] {
+                let size = sizes::rows_of_keys(&shard.engine, spaces, 0, &[key.into()]);
+                assert_eq!(size, Some(1000), "{key} after {add} at {level:?}");
+            }
         }
     }
 }

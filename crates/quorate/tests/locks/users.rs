@@ -79,7 +79,10 @@ fn a_change_holds_on_every_node_also_on_one_that_stood_still() {
     assert_eq!(ask(&mut admin, "ACL USERS"), Reply::Array(vec![bulk("default")]));
     cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
     until("it serves nobody", || {
-        error(&mut admin, "PING").contains("cut off")
+        // At about the same time, a node that cannot serve closes its clients' connections, once.
+        let reply = (admin.command(&[b"PING"]))
+            .or_else(|_| cluster.client(2).command(&[b"AUTH", PASSWORD.as_bytes()]));
+        matches!(reply, Ok(Reply::Error(text)) if text.contains("cut off"))
     });
 }
 

@@ -339,6 +339,15 @@ fn a_step_of_a_database_s_move_needs_version_16() {
 }
 
 #[test]
+fn packing_needs_version_22() {
+    let mut command = Command::new(5, None, Op::BeginPacking);
+    command.behind_ms = Some(0);
+    let bytes = command.encode_to_bytes();
+    assert_eq!((bytes[0], &bytes[11..]), (22, &[102][..]));
+    assert_eq!(Command::decode(&bytes).unwrap(), command);
+}
+
+#[test]
 fn conversions_need_version_11() {
     let (key, next) = (Bytes::from_static(b"k"), Some(Bytes::from_static(b"d")));
     for (op, end) in [

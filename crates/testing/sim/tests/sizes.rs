@@ -184,6 +184,9 @@ fn rising_keys_leave_full_regions_whose_sizes_follow_deletes(seed: u64) -> Playe
     assert_eq!(manage(world, all[1], split)?, Answer::Ok);
     let (column, range) = (Column::Default, KeyRange::new(key(0), key(30)));
     ask(world, [OrderedWrite::RawDeleteRange { column, range }.into()])?;
+    world.wait_until("the first node knows of the split", BEAT_US, |world| {
+        regions(world).len() > all.len()
+    })?;
     let all = regions(world);
     let found = sizes(world, &all)?;
     assert!(

@@ -7,6 +7,7 @@
 //!
 //! Codes such as T3 name rules in `docs/internals/rules.md`.
 
+mod change;
 mod packing;
 mod scan;
 mod sorted_sets;
@@ -15,11 +16,8 @@ mod tombstones;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use crate::collections::Collection;
 use crate::keys::Keys;
-use crate::layout::{
-    self, EncodingLevel, Generations, Kind, Stored, WHOLE_BYTES_MAX, Walk, slot_of, unsharded,
-};
+use crate::layout::{self, EncodingLevel, Generations, Kind, Stored, WHOLE_BYTES_MAX, Walk, unsharded};
 use crate::txn::Txn;
 
 pub use crate::layout::walk::Stage;
@@ -41,19 +39,6 @@ pub fn is_old(stored: &Stored, level: EncodingLevel) -> bool {
 /// Like [`is_old`], for this shard's level. That is looked up only if it matters.
 fn is_old_here(stored: &Stored, txn: &Txn<'_>, generations: &mut Generations) -> Result<bool, EngineError> {
     Ok(is_old(stored, EncodingLevel::Packed) && is_old(stored, generations.stage(txn)?.level))
-}
-
-/// Decodes a collection, lets `step` change it, and writes it back.
-fn change<T: Collection>(
-    keys: &mut Keys<'_, '_>,
-    key: &[u8],
-    stored: &Stored,
-    step: impl FnOnce(&mut T, &mut Keys<'_, '_>) -> Result<(), EngineError>,
-) -> Result<(), EngineError> {
-    let mut value = T::decode(&stored.payload, slot_of(key))?;
-    step(&mut value, keys)?;
-    keys.write_collection(key, &value, Some(stored));
-    Ok(())
 }
 
 /// Does one bounded step of converting a key. No command can tell the difference.

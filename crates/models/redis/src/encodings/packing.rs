@@ -2,7 +2,7 @@
 
 use quorate_storage::engine::EngineError;
 
-use super::change;
+use super::change::change;
 use crate::collections::stream::Stream;
 use crate::collections::{Collection as _, List};
 use crate::keys::Keys;

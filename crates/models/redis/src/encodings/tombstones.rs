@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::change;
+use super::change::change;
 use crate::collections::stream::Stream;
 use crate::collections::{Collection, Hash, Members, Set, SortedSet};
 use crate::keys::Keys;

@@ -605,7 +605,9 @@ fn a_move_and_a_merge_both_end_wherever_they_meet(seed: u64) -> Played {
     let mut stage = Stage::of(Setup::new(3).work_rows(2), seed)?;
     let mut merges_during_a_move = 0;
     for database in 1..=15 {
-        let fill = format!("select {database}; rpush l {}{}", long(), " 0".repeat(30));
+        // Elements of this length have a row each, so the move takes many steps.
+        let elements = format!(" {:0201}", 0).repeat(30);
+        let fill = format!("select {database}; rpush l {}{elements}", long());
         stage.check(A, &fill, "31")?;
         let left = shard_from(&stage.world, 0).unwrap();
         stage.ask(A, &format!("quorate split {left} {BORDER}"))?;

@@ -165,8 +165,11 @@ fn lists_and_streams_are_used_while_they_are_packed(seed: u64) -> Result<(), Vio
     let mut scene = begin(seed, 0)?;
     let elements = Vec::from_iter((0..LENGTH).map(|nth| nth.to_string())).join(" ");
     scene.ask(scene.nodes[0], &format!("rpush {{t}}list {elements}"), "9000")?;
-    let adds = "eval for n = 1, 9000 do redis.call('xadd', '{t}stream', n, 'f', n) end return 1";
-    scene.ask(scene.nodes[0], adds, "1")?;
+    for first in (1..=LENGTH).step_by(100) {
+        let add = "redis.call('xadd', '{t}stream', n, 'f', n)";
+        let adds = format!("eval for n = {first}, {first} + 99 do {add} end return 1");
+        scene.ask(scene.nodes[0], &adds, "1")?;
+    }
     upgrade(&mut scene)?;
     for round in 1..=20 {
         let (middle, entries) = (round * 431, LENGTH - 2 * round);

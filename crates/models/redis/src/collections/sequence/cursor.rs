@@ -7,7 +7,7 @@ use quorate_storage::engine::EngineError;
 
 use super::Sequence;
 use super::editor::is_long;
-use super::page::{Describe, Level, Link, Page, Summary, damaged};
+use super::page::{Describe, Leaf, Level, Link, Page, Summary, damaged};
 use crate::collections::Rows;
 use crate::collections::common::flattened;
 use crate::keys::Keys;
@@ -37,15 +37,6 @@ pub(super) struct Unread {
 pub(super) enum Source {
     Inline(Page),
     Row(Link),
-}
-
-/// The selected elements of one page.
-#[derive(Clone, Debug)]
-pub(super) struct Leaf {
-    /// The index of the first one. If there is none, the index at which it would be.
-    pub(super) index: u64,
-    pub(super) bytes: Bytes,
-    pub(super) places: Vec<Range<usize>>,
 }
 
 /// A depth-first walk over the pages that have selected elements.

@@ -5,8 +5,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::editor::{Editor, LEAF_BYTES, Splice, is_long, page_bytes};
-use super::page::{Level, Page};
+use super::editor::{Editor, Splice, is_long, page_bytes};
+use super::page::{LEAF_BYTES, Level, Page};
 use super::{End, Selection, Sequence};
 use crate::collections::Rows;
 use crate::keys::Keys;

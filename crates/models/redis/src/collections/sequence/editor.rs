@@ -5,14 +5,12 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use super::End;
-use super::page::{Level, Link, Page, Summary, damaged, name_of};
+use super::page::{End, LEAF_BYTES, Level, Link, Page, Summary, damaged, name_of};
 use crate::collections::Rows;
 use crate::keys::Keys;
 use crate::keys::misses::try_each;
 
-/// A page of elements is split beyond this size, and a page of links beyond the next.
-pub(super) const LEAF_BYTES: usize = 2048;
+/// A page of links is split beyond this size.
 const BRANCH_BYTES: usize = 1024;
 /// A longer element gets a row of its own. To rewrite it with its neighbors would cost more than the row.
 pub(super) const SHARED_BYTES_MAX: usize = 200;

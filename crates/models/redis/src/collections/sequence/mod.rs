@@ -34,25 +34,15 @@ use bytes::{Buf as _, Bytes};
 use quorate_proto::encode_number;
 use quorate_storage::engine::EngineError;
 
-use self::cursor::Leaf;
-use self::page::{Describe, Page, Summary, damaged};
+use self::page::{Describe, LEAF_BYTES, Leaf, Page, Summary, damaged};
 
 pub(crate) use check::RowReader;
 pub(crate) use cursor::{Cursor, Selection};
 pub(crate) use differences::visit_differences;
-pub(crate) use page::{encode_key, take_key, take_number};
+pub(crate) use page::{End, encode_key, take_key, take_number};
 
 /// More heights than this mean damage. A new one is needed only when that below has had several full pages.
 const HEIGHTS_MAX: u64 = 32;
-
-/// An end of a sequence.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum End {
-    /// Where index 0 is.
-    Left,
-    /// Where index -1 is.
-    Right,
-}
 
 /// The part of a sequence that is stored in the key's row. Its pages are among the rows of the key's collection.
 #[derive(Clone, Debug)]
@@ -124,7 +114,7 @@ impl Sequence {
     /// About how many rows it has.
     pub(crate) fn row_count(&self) -> u64 {
         let Summary { count, bytes, .. } = self.summary();
-        count.min((bytes + count) / editor::LEAF_BYTES as u64)
+        count.min((bytes + count) / LEAF_BYTES as u64)
     }
 
     fn summary(&self) -> Summary {

@@ -16,7 +16,6 @@ use bytes::Bytes;
 use quorate_proto::{element_at, encode_element, encode_number, number_at};
 use quorate_storage::engine::EngineError;
 
-use super::End;
 use crate::collections::Rows;
 use crate::keys::Keys;
 use crate::layout::malformed;
@@ -24,6 +23,8 @@ use crate::layout::malformed;
 /// Tells an element's key, and how many of its bytes are the client's.
 pub(crate) type Describe = fn(&[u8]) -> Result<(u128, u64), EngineError>;
 
+/// A page of elements is split beyond this size.
+pub(super) const LEAF_BYTES: usize = 2048;
 /// Reading a page is charged as one more row for so many of its elements.
 const ELEMENTS_PER_ROW: u64 = 16;
 /// Towards the size of a page, its elements count as at least this long on average. That bounds their number.
@@ -52,6 +53,24 @@ pub(super) struct Page {
     pub(super) summary: Summary,
     pub(super) bytes: Bytes,
     is_bare: bool,
+}
+
+/// An end of a sequence.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum End {
+    /// Where index 0 is.
+    Left,
+    /// Where index -1 is.
+    Right,
+}
+
+/// The selected elements of one page.
+#[derive(Clone, Debug)]
+pub(super) struct Leaf {
+    /// The index of the first one. If there is none, the index at which it would be.
+    pub(super) index: u64,
+    pub(super) bytes: Bytes,
+    pub(super) places: Vec<Range<usize>>,
 }
 
 /// How to read the items of a page.

@@ -46,6 +46,11 @@ pub(super) fn counted(name: &[u8]) -> Vec<u8> {
     [&(name.len() as u16).to_be_bytes(), name].concat()
 }
 
+/// The name of an entry's row, or its place among the pieces of a backup if it is packed.
+pub(super) fn entry_name(id: Id) -> Vec<u8> {
+    [&[ENTRY], &id.bytes()[..]].concat()
+}
+
 pub(super) fn damaged() -> EngineError {
     malformed("row of a stream")
 }

@@ -103,6 +103,11 @@ impl Entries {
         self.packed.len() + self.queue.len()
     }
 
+    /// How many of them are packed.
+    pub(super) fn packed_len(&self) -> u64 {
+        self.packed.len()
+    }
+
     /// About how many rows the packed ones take.
     pub(super) fn page_count(&self) -> u64 {
         self.packed.row_count()

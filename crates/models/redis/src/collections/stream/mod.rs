@@ -32,7 +32,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
-use self::codec::Decoder;
+use self::codec::{Decoder, entry_name};
 use self::entries::Entries;
 use self::gap::Mark;
 use self::table::Table;
@@ -153,6 +153,15 @@ impl Stream {
         self.entries.pack(&mut self.table, keys, entries)
     }
 
+    /// How many entries, groups, consumers and pending entries it has, some of them counted more than once.
+    pub(crate) fn size(&self) -> u64 {
+        let rows = match &self.table {
+            Table::Small(rows) => rows.len() as u64,
+            Table::Large { count, .. } => *count,
+        };
+        rows + self.entries.packed_len()
+    }
+
     /// Whether it is large and some of its entries have a row each, as before cluster version 22.
     pub(crate) fn is_unpacked(&self) -> bool {
         self.table.rows().is_some() && !self.entries.are_packed(&self.table)
@@ -199,7 +208,7 @@ impl Stream {
 
     /// Does one bounded step of building the index.
     pub(crate) fn convert(&mut self, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
-        let first = Piece::entry_name(self.entries.first().unwrap_or(Id::MAX));
+        let first = entry_name(self.entries.first().unwrap_or(Id::MAX));
         self.table.convert(keys, first.into())
     }
 

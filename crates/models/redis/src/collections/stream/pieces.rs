@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_proto::decode_elements;
 use quorate_storage::engine::{EngineError, Pairs};
 
-use super::codec::{BY_AGE, CONSUMER, Decoder, ENTRY, GROUP, PENDING, counted, damaged};
+use super::codec::{BY_AGE, CONSUMER, Decoder, ENTRY, GROUP, PENDING, counted, damaged, entry_name};
 use super::queue::first_id_from;
 use super::{Consumer, Delivery, Group, History, Id, Idempotence, Message, Stream};
 use crate::collections::common::flattened;
@@ -152,11 +152,6 @@ impl Piece {
         })
     }
 
-    /// The name of an entry's row, or its place among the pieces if it is packed.
-    pub(super) fn entry_name(id: Id) -> Vec<u8> {
-        [&[ENTRY], &id.bytes()[..]].concat()
-    }
-
     /// The piece in a row of a large stream; `None` if the row only serves as an index. Fails if the row is corrupt.
     pub fn in_row(name: &Bytes, row: Bytes) -> Result<Option<Self>, EngineError> {
         let is_piece = matches!(name.first(), Some(&(ENTRY | GROUP | CONSUMER | BY_AGE | PENDING)));
@@ -224,10 +219,9 @@ impl Stream {
         let entries = first
             .into_iter()
             .flat_map(move |first| self.range(keys, first..=Id::MAX, Order::Ascending));
-        let entries: Box<dyn Iterator<Item = _> + 'k> =
-            Box::new(entries.map(|entry| {
-                entry.map(|(id, fields)| (Piece::entry_name(id).into(), Piece::Entry(id, fields)))
-            }));
+        let entries: Box<dyn Iterator<Item = _> + 'k> = Box::new(
+            entries.map(|entry| entry.map(|(id, fields)| (entry_name(id).into(), Piece::Entry(id, fields)))),
+        );
         let has_messages = self.idempotence.producers > 0;
         let (from, end) = (Bytes::copy_from_slice(from), &[CONSUMER + 1][..]);
         let rows: Pairs<'k> = Box::new([GROUP, BY_AGE, PENDING].into_iter().flat_map(
