@@ -230,13 +230,14 @@ fn snapshots_of_many_shards_take_turns() {
         assert!(world.ask(client, call).unwrap().is_done());
     }
     world.run_for(SECOND).unwrap();
-    let sent_whole = Rc::new(RefCell::new(BTreeSet::new()));
-    let seen = Rc::clone(&sent_whole);
+    // The snapshots that were sent whole, or that the receiver has refused.
+    let ended = Rc::new(RefCell::new(BTreeSet::new()));
+    let seen = Rc::clone(&ended);
     world.filter(move |passing| {
-        if let PeerMessage::SnapshotChunk(chunk) = passing.message
-            && chunk.last
-        {
-            seen.borrow_mut().insert(chunk.id);
+        match passing.message {
+            PeerMessage::SnapshotChunk(chunk) if chunk.last => _ = seen.borrow_mut().insert(chunk.id),
+            PeerMessage::SnapshotAck(ack) if ack.next.is_none() => _ = seen.borrow_mut().insert(ack.id),
+            _ => {}
         }
         Fate::Pass
     });
@@ -246,7 +247,7 @@ fn snapshots_of_many_shards_take_turns() {
     let has_all = |world: &World| {
         let counters = |node| world.counters(node).unwrap();
         let begun = counters(0).snapshots_begun + counters(1).snapshots_begun;
-        most = most.max(begun - sent_whole.borrow().len() as u64);
+        most = most.max(begun - ended.borrow().len() as u64);
         counters(away).snapshots_installed >= SHARDS.into()
     };
     world
