@@ -6,7 +6,7 @@
 //! that are scanned, such as those of groups and consumers, which come and go in any order.
 
 use bytes::{Buf as _, Bytes};
-use quorate_storage::engine::{EngineError, Pair};
+use quorate_storage::engine::EngineError;
 
 use super::codec::{
     BY_AGE, BY_MESSAGE, BY_PRODUCER, BY_TIME, CONSUMER, Decoder, GROUP, OWNED, counted, damaged,
@@ -49,27 +49,28 @@ impl Index {
     /// Indexes the next rows of an old stream. The next step reads the last row again, to find the gap after
     /// it. If that row is removed meanwhile, the removal finds the gap.
     pub(super) fn convert(&mut self, rows: &mut Rows, keys: &mut Keys<'_, '_>) -> Result<(), EngineError> {
-        let (mut found, mut bytes) = (Vec::<Pair>::new(), 0);
+        let (mut found, mut bytes) = (Vec::new(), 0);
         let from = std::mem::take(&mut self.unread);
+        // Only the names and the marks are kept.
+        let holds_reads = keys.txn.set_holds_reads(false);
         for row in rows.range(keys, &from, &[OWNED + 1], Order::Ascending) {
             let (name, value) = row?;
             bytes += value.len();
-            found.push((name.clone(), value));
+            let is_queued = !is_listed(&name) && name[0] != BY_MESSAGE;
+            let mark = is_queued.then(|| Mark::of_row(&name, value)).transpose()?;
+            found.push((name.clone(), mark.map(|(mark, _)| mark)));
             if found.len() == ROWS_SWEPT || found.len() > 1 && bytes >= COPIED_BYTES_MAX {
                 self.unread = name;
                 break;
             }
         }
+        keys.txn.set_holds_reads(holds_reads);
         let mut previous = None;
-        for (name, value) in &found {
+        for (name, mark) in &found {
             if is_listed(name) {
                 self.names.insert(rows, keys, name, b"")?;
-                continue;
             }
-            if name[0] == BY_MESSAGE {
-                continue;
-            }
-            let (mark, _) = Mark::of_row(name, value.clone())?;
+            let Some(mark) = *mark else { continue };
             let queue = &name[..name.len() - size_of_val(&mark.id)];
             if let Some((other, before)) = previous.replace((queue, mark))
                 && other == queue
