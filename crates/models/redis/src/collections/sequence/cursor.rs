@@ -231,14 +231,23 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
                 )
                 .map(|()| None);
         }
-        let mut places = page.places(height)?;
         let (first, last) = match self.keeps_whole_pages {
             true => (0, u128::MAX),
             false => self.bounds.clone().into_inner(),
         };
-        let start = self.count_while(&page, &places, index, |position| position < first)?;
-        places.truncate(self.count_while(&page, &places, index, |position| position <= last)?);
-        places.drain(..start);
+        let (start, places) = if self.is_by_key {
+            let mut places = page.places(height)?;
+            let start = self.count_while(&page, &places, |key| key < first)?;
+            places.truncate(self.count_while(&page, &places, |key| key <= last)?);
+            places.drain(..start);
+            (start, places)
+        } else {
+            let nth = |at: u128| at.saturating_sub(index.into()).min(page.summary.count.into()) as usize;
+            (
+                nth(first),
+                page.places_of(nth(first)..nth(last.saturating_add(1)))?,
+            )
+        };
         Ok(Some(Leaf {
             index: index + start as u64,
             bytes: page.bytes,
@@ -280,18 +289,17 @@ impl<'k, 't, 'v> Cursor<'k, 't, 'v> {
         )
     }
 
-    /// A binary search: how many of a page's elements, from the first on, have a key or index that `holds`.
+    /// A binary search: how many of a page's elements, from the first on, have a key that `holds`.
     fn count_while(
         &self,
         page: &Page,
         places: &[Range<usize>],
-        index: u64,
         holds: impl Fn(u128) -> bool,
     ) -> Result<usize, EngineError> {
         let (mut low, mut high) = (0, places.len());
         while low < high {
             let middle = low.midpoint(high);
-            match holds(self.position_of(&page.bytes[places[middle].clone()], index + middle as u64)?) {
+            match holds((self.describe)(&page.bytes[places[middle].clone()])?.0) {
                 true => low = middle + 1,
                 false => high = middle,
             }

@@ -337,6 +337,22 @@ impl Page {
         is_whole.then_some(places).ok_or_else(damaged)
     }
 
+    /// Where some of its elements lie. It is parsed no further than the last of them.
+    pub(super) fn places_of(&self, nths: Range<usize>) -> Result<Vec<Range<usize>>, EngineError> {
+        if self.is_bare {
+            return Ok(Vec::from_iter(nths.map(|_| 0..self.bytes.len())));
+        }
+        let (mut places, mut at) = (Vec::with_capacity(nths.len().min(self.bytes.len())), 0);
+        for nth in 0..nths.end {
+            let place = element_at(&self.bytes, at).ok_or_else(damaged)?;
+            at = place.end;
+            if nth >= nths.start {
+                places.push(place);
+            }
+        }
+        Ok(places)
+    }
+
     pub(super) fn items(&self, height: usize) -> Result<Vec<Bytes>, EngineError> {
         let places = self.places(height)?.into_iter();
         Ok(places.map(|place| self.bytes.slice(place)).collect())
