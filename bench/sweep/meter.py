@@ -16,6 +16,8 @@ from workloads import chunks, repeat
 # A server is at rest while it uses no more than this share of a core beyond its idle rate.
 RESTING_SHARE = 0.04
 BUSY_S_MAX = 600
+# No flush of 10 MiB is quicker than this.
+FLUSH_S_MIN = 0.005
 # Work that writes so many rows, on all nodes together, is taken for the cause of the flushes and compactions meanwhile.
 OWN_FLUSH_ROWS = 250_000
 
@@ -103,7 +105,7 @@ class QuorateMeter(Meter):
         self.byte_price = self.price_flush()
 
     def price_flush(self) -> float:
-        """The seconds for each byte of the memtables. They are about the same for small rows and for large ones."""
+        """The seconds for each byte of the memtables. It is measured on short rows, and too high for long ones."""
         for _ in range(10):
             self.server.send([["HSET", "flushed", *repeat("field{0} {0}", chunk)] for chunk in chunks(60_000)])
             self.wait_for_rest(windows=2)
@@ -111,8 +113,10 @@ class QuorateMeter(Meter):
             if (full := self.state()).unflushed_bytes > 10 << 20:
                 seconds = self.wait_for_flush(full)
                 self.server.send([["FLUSHALL"]])
-                return seconds / full.unflushed_bytes
-        sys.exit(f"{self.server.name} flushes its memtables too early to measure that")
+                # On a busy machine a flush can be lost in the noise.
+                if seconds > FLUSH_S_MIN:
+                    return seconds / full.unflushed_bytes
+        sys.exit(f"the flushes of {self.server.name} cannot be measured: they come too early, or the machine is too busy")
 
     def wait_for_flush(self, full: State) -> float:
         """Returns its cost."""
