@@ -438,6 +438,25 @@ fn a_lookup_in_a_stream_does_not_hold_its_page() {
 }
 
 #[test]
+fn a_lookup_in_a_bucket_holds_no_more_than_one_in_a_row() {
+    let mut database = Database::of(&SUBJECTS[0].cut_to(0), 0);
+    let members = |count: u64| Vec::from_iter((0..count).map(|nth| (nth % 1000).to_string())).join(" ");
+    for line in [
+        format!("sadd {{k}}rows {}", members(1000)),
+        "copy {k}rows {k}buckets".into(),
+    ] {
+        database.fill(&database.op_of(&commands_of(&line), false));
+    }
+    for key in ["{k}rows", "{k}buckets"] {
+        let add = commands_of(&format!("sadd {key} {}", members(BUDGET.bytes / 100)));
+        let applied = limits::with(&LIMITS, || {
+            database.apply(&database.op_of(&add, false), Some(BUDGET))
+        });
+        assert_eq!(error_of(&applied.answer), None, "{key}");
+    }
+}
+
+#[test]
 fn commands_that_keep_nothing_of_their_keys_take_any_number() {
     let mut database = Database::of(&SUBJECTS[0].cut_to(0), 0);
     let names = Vec::from_iter((0..200).map(|number| format!("{{k}}many{number}")));

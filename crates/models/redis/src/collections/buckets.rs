@@ -118,8 +118,8 @@ impl Buckets {
             }
         })?;
         let Some(row) = row else { return Ok(None) };
-        // Callers keep at most a copy of one short value.
-        keys.txn.keep_part(start, SHORT_BYTES_MAX)?;
+        // No caller keeps the bucket.
+        keys.txn.keep_part(start, 0)?;
         Ok(Some(Bucket {
             name,
             members: Packed::decode(row)?,

@@ -185,6 +185,11 @@ impl Members {
         matches!(self, Self::Large { buckets, .. } if buckets.count > 0)
     }
 
+    /// Whether most members are in buckets.
+    pub(crate) fn share_rows(&self) -> bool {
+        matches!(self, Self::Large { buckets, .. } if buckets.prevail())
+    }
+
     /// The bucket that has a member, or would have it.
     #[inline]
     fn bucket_of(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<Bucket>, EngineError> {
@@ -239,11 +244,13 @@ impl Members {
 
     /// The value of a member.
     pub(crate) fn get(&self, keys: &Keys<'_, '_>, member: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let start = keys.txn.mark();
         if let Some(bucket) = self.bucket_of(keys, member)? {
-            return Ok(bucket
-                .members
-                .get(member)
-                .map(|value| Bytes::copy_from_slice(&value)));
+            let value = bucket.members.get(member);
+            if let Some(value) = value.as_ref().filter(|value| !value.is_empty()) {
+                keys.txn.keep_part(start, value.len())?;
+            }
+            return Ok(value.map(|value| Bytes::copy_from_slice(&value)));
         }
         match self {
             Self::Small(members) => Ok(members.get(member)),
