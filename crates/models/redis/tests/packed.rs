@@ -547,3 +547,30 @@ fn the_head_of_a_key_tells_its_size_in_every_encoding() {
         }
     }
 }
+
+#[test]
+fn memory_usage_is_near_the_size_of_the_rows() {
+    for add in [
+        "rpush from #",
+        "sadd from #",
+        "hset from # v",
+        "xadd from 1799000000000-# f v",
+    ] {
+        let mut shard = Shard::new(EncodingLevel::Packed);
+        for number in 10_000..13_000 {
+            shard.run(&add.replace('#', &number.to_string()));
+        }
+        shard.run("copy from k");
+        let rows = value_in(&shard.engine).unwrap().rows().unwrap().range;
+        let rows = shard.engine.scan(&rows.start, &rows.end).map(Result::unwrap);
+        let stored: usize = rows.map(|(name, row)| name.len() + row.len()).sum();
+        let [Token::Int(estimate)] = shard.run("memory usage k")[..] else {
+            panic!("no number")
+        };
+        let near = stored * 2 / 3..stored * 3 / 2;
+        assert!(
+            near.contains(&(estimate as usize)),
+            "{add}: {estimate} for {stored}"
+        );
+    }
+}

@@ -31,6 +31,10 @@ const SAMPLES_DEFAULT: usize = 5;
 const SAMPLES_MAX: usize = 10_000;
 const SAMPLED_BYTES_MAX: u64 = 4 << 20;
 
+/// What an element that shares its row takes besides its own bytes, and what a stream's entry takes more for its id.
+const PACKED_BYTES: u64 = 2;
+const PACKED_ID_BYTES: u64 = 10;
+
 /// `MEMORY USAGE key [SAMPLES count]`
 fn usage(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
     if !args.is(1, "usage") {
@@ -70,10 +74,15 @@ fn usage(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
 fn element_bytes(keys: &mut Keys<'_, '_>, key: &[u8], kind: Kind, samples: usize) -> Result<u64, Stop> {
     // A row's name has a position or a hash.
     let name_bytes = (keys.location.element_prefix_len() + size_of::<u64>()) as u64;
-    let estimate = |count: u64, lengths: &mut dyn Iterator<Item = Result<usize, EngineError>>| {
+    let estimate = |count: u64, is_packed, lengths: &mut dyn Iterator<Item = Result<usize, EngineError>>| {
+        let overhead = match (is_packed, kind) {
+            (false, _) => name_bytes,
+            (true, Kind::Stream) => PACKED_BYTES + PACKED_ID_BYTES,
+            (true, _) => PACKED_BYTES,
+        };
         let (mut seen, mut bytes) = (0, 0);
         for length in lengths.take(samples) {
-            (seen, bytes) = (seen + 1, bytes + name_bytes + length? as u64);
+            (seen, bytes) = (seen + 1, bytes + overhead + length? as u64);
             if bytes > SAMPLED_BYTES_MAX {
                 break;
             }
@@ -87,7 +96,7 @@ fn element_bytes(keys: &mut Keys<'_, '_>, key: &[u8], kind: Kind, samples: usize
         let mut lengths = members
             .samples(keys)
             .map(|pair| pair.map(|(member, value)| member.len() + value.len()));
-        estimate(members.len(), &mut lengths)
+        estimate(members.len(), members.share_rows(), &mut lengths)
     };
     match kind {
         Kind::String => Ok(0),
@@ -100,12 +109,20 @@ fn element_bytes(keys: &mut Keys<'_, '_>, key: &[u8], kind: Kind, samples: usize
         Kind::List => {
             let list = keys.read::<List>(key)?;
             let elements = list.range(keys, 0..list.len(), Order::Ascending);
-            estimate(list.len(), &mut elements.map(|element| Ok(element?.len())))
+            estimate(
+                list.len(),
+                !list.is_unpacked(),
+                &mut elements.map(|element| Ok(element?.len())),
+            )
         }
         Kind::Stream => {
             let stream = keys.read::<Stream>(key)?;
             let entries = stream.range(keys, Id::ZERO..=Id::MAX, Order::Ascending);
-            estimate(stream.entries.len(), &mut entries.map(|entry| Ok(entry?.1.len())))
+            estimate(
+                stream.entries.len(),
+                !stream.is_unpacked(),
+                &mut entries.map(|entry| Ok(entry?.1.len())),
+            )
         }
     }
 }
