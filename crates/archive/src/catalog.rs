@@ -1,5 +1,7 @@
-//! Finds out what an archive holds. The catalog is not an object of its own that could go stale or be torn: it is
-//! derived from the identity, the checkpoints and the name of the newest piece.
+//! Finds out what an archive holds. The catalog is not an object of its own that could go stale or be torn. It is
+//! derived from the *identity* (the object that names the cluster), the *checkpoints* (which mark where a restore can
+//! begin), and the name of the newest *piece*. Pieces are the numbered objects with the shards' snapshots and log
+//! entries.
 
 use std::ops::Range;
 

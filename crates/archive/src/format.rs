@@ -1,5 +1,8 @@
 //! The names and bytes of an archive's objects, as `docs/internals/formats-archive.md` draws them.
 //!
+//! *Pieces* are numbered, and hold the shards' snapshots (*bases*) and log entries. A *checkpoint* marks pieces that
+//! have a base of every shard, where a restore can begin.
+//!
 //! Every object is a magic number, a version, a kind, a body and a checksum. Pieces and checkpoints name their cluster
 //! and their number, so one that was copied from elsewhere counts as damaged.
 

@@ -13,6 +13,7 @@
 //! | `objects` | stores named objects in a directory or a bucket, with retries |
 //! | `format` | the names and bytes of the objects |
 //! | `catalog`, `reader` | find the checkpoints and the newest piece; read pieces in order |
+//! | `rebuilds` | records when the cluster may have been rebuilt under its old id |
 //! | `verify` | checks a whole archive |
 //! | `writer`, `prune` | append pieces, one writer at a time; delete what the retention does not need |
 //! | [`replay`] | rebuilds the data as it was at a time |

@@ -1,4 +1,5 @@
-//! Reads an archive's pieces in order, and checks that each continues the one before it.
+//! Reads an archive's *pieces* (its numbered objects) in order, for a restore or a verification, and checks that each
+//! continues the one before it.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,7 +1,8 @@
-//! Remembers where an archive goes on with what may be another cluster (Y7 in `docs/internals/rules.md`).
+//! Records the times at which the archived cluster may have been lost and rebuilt under the same id (Y7 in
+//! `docs/internals/rules.md`). Each is a small object, whose name is the archive's last time before the rebuild.
 //!
-//! An archiver that outlives its cluster takes bases of the rebuilt one, which is empty. The archive's newest time is
-//! then not what a restore after that loss is looking for.
+//! An archiver that outlives its cluster goes on to archive the rebuilt one, which is empty. A restore of the archive's
+//! newest time would then not bring the lost data back.
 
 use crate::format::{REBUILDS, encode_rebuild, rebuild_name};
 use crate::{Archive, Catalog, Error, Writer};
@@ -21,6 +22,7 @@ impl Archive {
     /// For each suspected rebuild between the catalog's first and last time, the last time before it, in ascending order.
     pub async fn times_before_rebuilds(&self, catalog: &Catalog) -> Result<Vec<u64>, Error> {
         let times = catalog.earliest_ms().unwrap_or(u64::MAX)..catalog.time_ms;
+        // The names have 15 digits; see `rebuild_name`.
         let mut rebuilds = self.objects.list_numbers(REBUILDS, None, 15).await?;
         rebuilds.retain(|last_ms| times.contains(last_ms));
         Ok(rebuilds)

@@ -1,4 +1,6 @@
 //! Checks a whole archive: each object's checksum, the chain of pieces, and the continuity of each shard's entries.
+//!
+//! *Pieces* are the archive's numbered objects, and a *checkpoint* marks one from which a restore can begin.
 
 use std::ops::RangeInclusive;
 

@@ -1,9 +1,10 @@
-//! Appends pieces to an archive, one writer at a time.
+//! Appends *pieces* (numbered objects) to an archive, one writer at a time. It also records *checkpoints*, where the
+//! pieces have a *base* (snapshot) of every shard, and has the archive pruned.
 //!
 //! There is no lock that could outlive its holder. Each piece is written under the next number, on the condition that
 //! this name is free. Of two writers only one gets the number; the other is fenced, and stops. This needs no clock.
-//! Clocks only serve courtesy: a new writer that finds a recent piece waits to see whether another follows, and if so
-//! it gives up instead of taking over.
+//! Clocks only keep a live writer from being displaced: a new writer that finds a recent piece waits, and gives up if
+//! another piece follows.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,8 +1,12 @@
-//! A feed of a cluster's consistent states, for a following export.
+//! The source of `export --follow`, which keeps a Redis (the *target*) up to date with a cluster. The feed yields
+//! *moments*: snapshots of the cluster in which no transaction is torn.
 //!
-//! A thread runs the ordinary archiver on a private archive, and the caller's thread replays its pieces in a [`Mirror`].
-//! The archive is the only durable state. A moment depends only on its pieces, so after a crash the mirror is rebuilt up
-//! to the very moment that the target holds.
+//! A thread runs the ordinary archiver, which copies the shards' logs into a private archive. The caller's thread replays
+//! the archive's *pieces* (stored objects) into a local copy of the cluster, the [`Mirror`]. The archive is the only
+//! durable state. A moment depends only on the pieces, so after a crash the mirror is rebuilt up to the very moment that
+//! the target holds.
+//!
+//! `tracking` makes the cluster forget an export, and finds those that have stopped.
 
 mod tracking;
 
@@ -311,7 +315,7 @@ async fn run_archiver(
         && let should_stop = stop.load(SeqCst)
         && let Some(pause) = archiver.cycle(should_stop).await?
     {
-        // The writers wait during a cutover, so a request to stop ends the pause.
+        // Applications wait while they are switched over to the target, so a request to stop ends the pause.
         let begun = Instant::now();
         while let Some(left) = pause.checked_sub(begun.elapsed())
             && stop.load(SeqCst) == should_stop

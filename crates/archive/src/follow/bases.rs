@@ -8,16 +8,18 @@ use super::{Archiver, Error, Page, ROUND_BUSY, Source};
 #[derive(Clone, Copy)]
 pub(super) struct OpenBase {
     shard: ShardId,
+    /// The number of the snapshot that the shard's leader keeps open for this base.
     view: i64,
     /// The next page.
     page: u64,
 }
 
 impl<S: Source> Archiver<'_, S> {
-    /// Reads the missing bases for as long as a round takes at least, however late the next one is.
+    /// Reads missing bases for up to `ROUND_BUSY`. They get that time even if the next round is overdue, so that they
+    /// advance.
     pub(super) async fn read_bases(&mut self, listed: &[ShardId]) -> Result<(), Error> {
         let begun = self.writer.now();
-        // A break or a merge has made the rows useless.
+        // A gap in the shard's log, a merge or a new checkpoint has made the rows useless.
         if let Some(base) = self
             .base
             .take_if(|base| !self.progress.is_reading_base(base.shard))

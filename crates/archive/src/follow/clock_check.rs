@@ -1,4 +1,5 @@
-//! Decides whether the archiver's wall clock may give the rounds their times (Y8 in `docs/internals/rules.md`).
+//! Decides whether the archiver may trust its wall clock (Y8 in `docs/internals/rules.md`). That clock dates each
+//! *round*, in which the archiver reads the logs of all shards, and a restore to a given time goes by those dates.
 //!
 //! The clock is compared with those of some shards' leaders. That writes to their audit logs, so it is done rarely. In
 //! between, the monotonic clock shows whether the wall clock was set.
@@ -68,8 +69,8 @@ impl ClockCheck {
         (self.compared, self.difference_ms) = (Some(answered), differences[last]);
     }
 
-    /// Whether our clock was right, has not been set, and cannot have drifted this far. Then the leaders are wrong: one
-    /// node may lead all shards.
+    /// Whether our clock was right, has not been set, and cannot have drifted this far. Then the leaders are wrong,
+    /// even if they are the majority: they may all be on one node.
     fn rules_out_error_of(&self, error_ms: u64, now: Reading) -> bool {
         self.confirmed.is_some_and(|confirmed| {
             let drift_ms = (now.monotonic_ms - confirmed.monotonic_ms) / DRIFT_PARTS;

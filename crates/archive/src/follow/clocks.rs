@@ -12,7 +12,8 @@ use crate::replay::format_time;
 const CLOCKS_MAX: usize = 9;
 
 impl<S: Source> Archiver<'_, S> {
-    /// Reads the clocks of some leaders if that is due. Opening a view shows them, and needs no right to `TIME`.
+    /// Reads the clocks of some leaders if that is due. It opens a *view* (snapshot) of each shard, since the answer has
+    /// the leader's time, and that needs no right to `TIME`.
     pub(super) async fn compare_clocks(&mut self) -> Result<(), Error> {
         if !self.clock.is_due(self.writer.now()) {
             return Ok(());

@@ -15,12 +15,13 @@ use quorate_storage::{ClusterId, ShardId};
 
 use super::{Error, Older, Page, Source};
 
-/// How long the client retries a request whose answer is small. A round waits for it, so this is short.
+/// How long the client retries a request whose answer is small. The reading of all logs waits for it, so this is
+/// short.
 const BRIEFLY: Duration = Duration::from_secs(3);
 /// A search among the stores is given up after this many requests have failed.
 const FAILURES_MAX: u32 = 9;
 
-/// An archive or a following export that the cluster knows.
+/// An archive or an `export --follow` that the cluster knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Tracked {
     pub(crate) id: u64,
@@ -138,6 +139,7 @@ impl Source for Cluster {
     }
 
     async fn older_log(&self, shard: ShardId, (index, term): (Index, Term)) -> Older {
+        // A fourth number in the request asks the `nth` store instead of the shard's leader.
         let (mut older, mut failures) = (Older::Gone, 0);
         for nth in 0.. {
             match self

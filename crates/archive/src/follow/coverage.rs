@@ -1,8 +1,9 @@
 //! Finds the times that an archive can restore, for the archiver's reports. Unlike `backup verify` it reads only a few
 //! pieces, so it does not see damage within the others.
 //!
-//! A checkpoint's times end at the first lost piece or break after it. Each piece says since when the records have no
-//! break, so a binary search finds that break.
+//! *Pieces* are the archive's numbered objects. A restore begins at a *checkpoint*, which has a snapshot (*base*) of
+//! every shard. Its times end at the first lost piece after it, or at the first *break*: a recorded gap in a shard's
+//! log. Each piece says since when the records have no break, so a binary search finds that break.
 
 use std::collections::BTreeSet;
 

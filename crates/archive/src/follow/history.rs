@@ -1,4 +1,6 @@
-//! Notices a cluster that was rebuilt with its old bootstrap token (Y7 in `docs/internals/rules.md`).
+//! Keeps the archiver from continuing an archive with the logs of a cluster that was rebuilt with its old bootstrap token
+//! (Y7 in `docs/internals/rules.md`). The check runs at the end of each *round* (one reading of all logs), and before each
+//! report to the cluster.
 //!
 //! Such a cluster has its old id, and its logs may reach the archived indexes in the same terms. So an archive is
 //! continued only on one of these proofs:
@@ -6,6 +8,8 @@
 //! - The controller knows the archive. It can tell from cluster version 17 on.
 //! - A log has an archived entry with the same timestamp.
 //! - No connection was opened since the last proof, so the same processes still answer.
+//!
+//! Without a proof, the archiver records a *break* (a gap in the logs) and starts over with new snapshots.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +19,8 @@ use quorate_storage::ShardId;
 use super::stamps::StampedEntry;
 use super::{Archiver, Error, Older, Source};
 
-/// The search for archived entries goes back this many complete rounds, and while it finds none, this many pieces.
+/// The search for archived entries goes back this many complete rounds, and while it finds none, this many pieces (stored
+/// objects).
 const RECALL_ROUNDS: usize = 32;
 const RECALL_PIECES: usize = 256;
 
@@ -31,7 +36,7 @@ pub(super) struct History {
 impl<S: Source> Archiver<'_, S> {
     /// Whether what was read so far continues the archive. If the cluster answers but gives no proof, a break is recorded.
     pub(super) async fn has_same_history(&mut self) -> Result<bool, Error> {
-        // A following export checks this by itself, since it must stop instead of starting over.
+        // An `export --follow` checks this by itself, since it must stop instead of starting over.
         if self.writer.consumer.is_some() {
             return Ok(true);
         }

@@ -1,11 +1,13 @@
-//! The archiver: copies the logs of all shards into an archive, and from time to time their bases.
+//! The archiver: a client of the cluster that copies the Raft logs of all shards into an archive, and from time to time
+//! their *bases* (snapshots). A base of every shard makes a *checkpoint*, from which a restore can begin.
 //!
 //! It works in *rounds*. A round lists the shards, and reads each log up to what its leader has applied. If the shards
 //! that have answered cover all key spaces, the round is complete, and the archive's newest time advances (Y5). Bases
 //! are read between the rounds, one shard at a time, so that the logs are followed meanwhile.
 //!
-//! Each piece ends with the archiver's state. So after any interruption the next archiver continues with the entries
-//! that follow the last piece. If a log no longer has them, it records a break and takes new bases (Y7).
+//! The archive is written in numbered objects, the *pieces*. Each piece ends with the archiver's state. So after any
+//! interruption the next archiver continues with the entries that follow the last piece. If a log no longer has them, it
+//! records a *break* (a gap) and takes new bases (Y7).
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -51,7 +53,8 @@ use users::Users;
 /// The time from one round to the next while entries come, and while none do.
 const ROUND_BUSY: Duration = Duration::from_millis(500);
 const ROUND_IDLE: Duration = Duration::from_secs(1);
-/// The time from one round to the next while entries come, if a following export waits for each.
+/// The time from one round to the next while entries come, if an `export --follow` (the writer's *consumer*) waits for
+/// each.
 const ROUND_CONSUMED: Duration = Duration::from_millis(250);
 /// The time from one round to the next while the archiver stops.
 const ROUND_STOPPING: Duration = Duration::from_millis(50);

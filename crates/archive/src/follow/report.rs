@@ -43,6 +43,8 @@ impl<S: Source> Archiver<'_, S> {
                 .difference()
                 .map(|difference| difference.as_millis() as u64),
         };
+        // The consumer is an `export --follow` that replays this archive into a Redis, its target. The report then
+        // describes that.
         let consumer = self.writer.consumer.clone();
         if let Some(consumer) = &consumer {
             consumer.amend(&mut report);

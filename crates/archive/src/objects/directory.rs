@@ -1,5 +1,5 @@
-//! Objects as files that only their owner can read. A file is written and synced under a temporary name, and then gets
-//! its own by a rename that fails if the name is taken.
+//! Stores an archive's objects in a directory, as files that only their owner can read. A file is written and synced
+//! under a temporary name, and then gets its own by a rename that fails if the name is taken.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};

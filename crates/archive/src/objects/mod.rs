@@ -1,5 +1,8 @@
 //! Named objects that are written once, in a directory or an S3 bucket. Failed requests are retried here, so every
 //! error that leaves this module is final.
+//!
+//! `directory` and `s3` are the two backends. `file` moves a single large file, such as a backup, to and from a
+//! bucket.
 
 mod directory;
 mod file;

@@ -1,6 +1,11 @@
 //! Checks that the records from one checkpoint on leave no gap in any shard (Y1), and picks those that a replay from
 //! there uses. Both a restore and the list of an archive's times go by this.
 //!
+//! An archive is a sequence of numbered *pieces*, which hold records: *bases* (snapshots of shards), log entries,
+//! *breaks* (the archiver has lost track of a shard's log), and the ends of *rounds* (readings of all logs). A
+//! *checkpoint* is a stretch of pieces with a base of every shard. The chain is *whole* once it has passed all those
+//! bases.
+//!
 //! Codes such as Y1 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -158,8 +163,8 @@ impl Chain {
         Ok(true)
     }
 
-    /// Later checkpoints' bases are of no use, since they may be newer than the cut. The empty state with which a new key
-    /// space begins is older than any cut.
+    /// Later checkpoints' bases are of no use, since they may be newer than the time to restore. The empty state with
+    /// which a new key space begins is older than any such time.
     fn uses(&self, base: &Base) -> bool {
         let has_base = self.logs.get(&base.shard).is_some_and(|log| log.base.is_some());
         let is_new_key_space = base.wall_ms == 0 && base.meta.index == FIRST.0 && !has_base;

@@ -1,4 +1,6 @@
-//! Why a replay fails.
+//! Why the replay of an archive up to a given time fails, as in a restore. An archive is a sequence of
+//! numbered objects (*pieces*). The *archiver* writes them, and reads all shards' Raft logs for that in timed
+//! *rounds*.
 
 use quorate_raft::Index;
 use quorate_storage::ShardId;

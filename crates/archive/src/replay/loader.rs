@@ -21,7 +21,8 @@ pub(super) struct Loader {
     pub(super) spool: Spool,
     /// The number of rounds that have ended, which is also the number of the current one.
     pub(super) round: u64,
-    /// The shards that were merged during the checkpoint. A split in an older base's log can bring one back.
+    /// The shards that a merge ended while the checkpoint's bases were read. Replaying an earlier split can create one of
+    /// them again, so they are removed after the replay.
     superseded: Vec<ShardId>,
     /// The span and the version of each base.
     bases: BTreeMap<ShardId, (Span, u64)>,
@@ -92,10 +93,10 @@ impl Loader {
         self.spool.apply_before(round, &mut self.replay)
     }
 
-    /// Forgets the shards that the logs of older bases have made, and whose keys a newer base has.
+    /// Removes the shards that the replay has created, but whose keys belong to a newer base of another shard.
     pub(super) fn remove_superseded(&mut self) {
         let replay = &mut self.replay;
-        // After a break the archiver may miss a merge. It shows in a newer base with the same keys.
+        // After a gap in a log (a *break*) the archiver may miss a merge. That shows in a newer base with the same keys.
         for of in replay.shards().filter(|of| !self.bases.contains_key(&of.shard)) {
             let is_newer =
                 |(span, version): &(Span, u64)| *version > of.epoch.version && span.overlaps(&of.span);

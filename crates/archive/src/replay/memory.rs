@@ -1,4 +1,7 @@
 //! An archive in memory. It is written and replayed without files, threads and clocks, as the simulator requires.
+//!
+//! It holds *pieces*, the numbered objects with the shards' snapshots and log entries, and *checkpoints*, the
+//! places from which a restore can begin because every shard has a snapshot there.
 
 use std::ops::RangeInclusive;
 
@@ -17,7 +20,7 @@ use crate::{Checkpoint, Piece};
 pub struct MemoryArchive {
     pieces: Vec<Piece>,
     checkpoints: Vec<Checkpoint>,
-    /// For each checkpoint, the newest time that was claimed before the next one.
+    /// For each checkpoint, the newest time that the archiver called restorable before the next one.
     reached_ms: Vec<u64>,
 }
 

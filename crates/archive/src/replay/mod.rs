@@ -1,7 +1,8 @@
 //! Rebuilds the cluster's data as it was just before a time, from an archive (rules Y, `docs/adr/0043-archives.md`).
 //!
-//! A replay loads the bases of one checkpoint into a temporary engine, and applies each shard's log up to a *cut*. The
-//! result is read like a backup.
+//! An archive is a sequence of *pieces* (stored objects). A replay begins at a *checkpoint*, where the archive has a
+//! *base* (snapshot) of every shard. It loads those into a temporary engine, and applies each shard's log up to a
+//! position, the *cut*. The result is read like a backup.
 //!
 //! The archiver reads all shards in *rounds*, and ends each with a record that says when it began and ended. What was
 //! read in a round that ended before the time is applied at once. The next rounds are the *window*, in which the cut is

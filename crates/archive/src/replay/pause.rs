@@ -1,8 +1,11 @@
-//! Refuses a time in a pause of the archiver if a clock was wrong then (Y9 in `docs/internals/rules.md`).
+//! Refuses to restore a time at which the archiver was pausing, if a clock was wrong then (Y9 in
+//! `docs/internals/rules.md`).
 //!
-//! While rounds follow each other closely, they bound the error of a leader's clock. In a pause between two rounds,
-//! only the times in the entries say what happened when. And what looks like a pause may be a jump of the archiver's
-//! clock. So the two kinds of times are checked against each other, in the pause and for as long again after it.
+//! The archiver reads all shards' logs in *rounds*, which it times by its own clock. Each entry has the time of its
+//! leader's clock. While rounds follow each other closely, they bound the error of a leader's clock. In a pause between
+//! two rounds, only the times in the entries say what happened when. And what looks like a pause may be a jump of the
+//! archiver's clock. So the two kinds of times are checked against each other, in the pause and for as long again after
+//! it.
 
 use std::ops::{Range, RangeInclusive};
 

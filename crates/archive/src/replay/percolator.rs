@@ -1,11 +1,13 @@
-//! Makes every transaction of the key space `txn` whole or absent at the cut (Y4).
+//! For a restore to a given time: makes every transaction of the key space `txn` (TiKV's Percolator protocol) whole or
+//! absent (Y4). The *cut* is where each shard's log ends for the restore, and the *window* has the log entries around it.
 //!
 //! A transaction has committed if its primary key says so at the cut, or if the cut has the commit of any other of its
 //! keys. Its remaining locks are then committed, and all others are rolled back.
 //!
-//! A committed transaction may still lack a prewrite, which lies beyond the cut in another shard. It cannot be dropped
-//! alone, because later ones may have read it. So the keys are read at a timestamp just before its commit. That timestamp
-//! was issued after the missing prewrite, so no transaction is lost that was acknowledged before the cut.
+//! A committed transaction may still lack a prewrite, which lies beyond the cut in another shard. That transaction cannot
+//! be dropped alone, because later ones may have read its writes. So the restore reads all keys at a timestamp just
+//! before its commit. That timestamp was issued after the missing prewrite, so no transaction is lost that was
+//! acknowledged before the cut.
 //!
 //! Codes such as Y4 name rules in `docs/internals/rules.md`.
 

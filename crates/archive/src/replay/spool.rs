@@ -1,5 +1,6 @@
-//! Keeps the entries that are not applied yet in a temporary file, by shard and round. They can be far more than fit into
-//! memory: all that was written while the bases were read, or while the archiver was down.
+//! During the replay of an archive, keeps the log entries that are not applied yet in a temporary file, by shard and
+//! *round* (one reading of all logs by the archiver). They can be far more than fit into memory: all that was written
+//! while the archiver read the shards' snapshots, or while it was down.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
@@ -105,7 +106,7 @@ impl Spool {
         self.runs.remove(&shard);
     }
 
-    /// Forgets the merges that a cut has applied, and the entries of their shards. Returns whether there was any.
+    /// Forgets the merges that the replay has applied, and the entries of their shards. Returns whether there was any.
     pub(super) fn remove_merged(&mut self, replay: &Replay) -> bool {
         let before = self.merges.len();
         for merge in self

@@ -47,6 +47,7 @@ impl State {
         settings: Option<Settings>,
     ) -> Result<Self, Fault> {
         shards_of(&replay, KeySpace::Raw)?;
+        // Databases from 1 on lie in the first shard of slots, unless that has given them away to dedicated shards.
         let moved = Vec::from_iter(slot_shards(&replay)?[0].given_away.databases());
         let mut dedicated = Vec::from_iter(replay.shards().filter_map(|shard| shard.span.database()));
         dedicated.sort_unstable();

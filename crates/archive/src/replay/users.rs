@@ -1,7 +1,8 @@
-//! Finds the users of a time (Y10 in `docs/internals/rules.md`).
+//! For a restore from an archive: finds the ACL users that the cluster had at the given time (Y10 in
+//! `docs/internals/rules.md`).
 //!
-//! An archive has dumps of the users, but not the moments of their changes. So they are known for a time only if they
-//! were the same in the rounds before and after it.
+//! An archive has dumps of the users, but not the moments of their changes. So the users of a time are known only if
+//! they were the same in the *rounds* (the archiver's readings of all logs) before and after that time.
 
 use bytes::Bytes;
 
@@ -24,6 +25,7 @@ pub enum Users {
 /// Follows the dumps up to the first round after the time.
 #[derive(Default)]
 pub(super) struct Dumps {
+    /// The id of the archiver that wrote the current piece (stored object).
     writer: u64,
     /// An archiver that includes the users dumps them before its first round ends.
     has_writer_dumped: bool,

@@ -1,6 +1,9 @@
 //! Continues an archive across a merge of two shards: takes the last log entries of both, and then follows the merged shard
 //! from its first entry (F6). The archiver suspects a merge when the cluster no longer lists a shard.
 //!
+//! A *round* is one reading of all logs. A shard's *cursor* is its last archived entry, a *base* is its snapshot, and a
+//! *break* is a gap in its archived entries.
+//!
 //! Codes such as F6 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{ArchiveRecord, LogPage, Merge};

@@ -1,5 +1,9 @@
 //! Turns the cluster's answers into the records of an archive, and decides which times these can restore.
 //!
+//! The archiver reads all shards' logs in *rounds*, and stores the records in numbered objects (*pieces*). A shard's
+//! *cursor* is its last archived entry, and a *base* is a snapshot of it. A *break* is a gap in its entries. After a
+//! break, restores need a new *checkpoint*: a base of every shard.
+//!
 //! Invariants: the state describes the archive as it is once the waiting records are appended. A shard's entries follow
 //! its cursor without a gap, and are of one history (Y7). A round is complete only if every key had a shard that was
 //! read in it (Y5).

@@ -19,7 +19,7 @@ pub struct Round {
     pub(super) asked: BTreeSet<ShardId>,
     /// For each shard that has answered: what it had applied then, and the spans that it is responsible for.
     pub(super) answers: BTreeMap<ShardId, Answered>,
-    /// The children that earlier rounds have heard of.
+    /// The children of splits that earlier rounds have heard of.
     pub(super) older_children: Vec<ShardId>,
     /// The unlisted shards whose last entries were asked for, and those of them that are read to their ends, with
     /// their spans.
@@ -73,6 +73,9 @@ impl Progress {
         let is_read = |shard: &ShardId| round.has_read(*shard) && !round.ended.contains_key(shard);
         let unread = Vec::from_iter(self.state.cursors.keys().copied().filter(|shard| !is_read(shard)));
         let stuck_since_ms = self.stuck_since_ms.take().unwrap_or(now_ms);
+        // Some keys were not read. Usually a later round catches up. But a listed shard that is not followed needs a
+        // break if nothing is left to read that could have made it, or if the entries before its merge stay missing for
+        // `SEARCH_MS`.
         if !round.covers(key_spaces) {
             let unknown = listed
                 .iter()
@@ -99,7 +102,8 @@ impl Progress {
             // A checkpoint that has begun with this shard would wait for its next base.
             self.state.checkpoint = None;
         }
-        // Their splits were refused, or this round would have needed them.
+        // These children of archived splits do not exist. Their splits were refused, or this round would have needed
+        // them.
         for child in &round.older_children {
             self.state.children.remove(child);
         }

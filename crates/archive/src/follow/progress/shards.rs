@@ -47,7 +47,8 @@ impl Progress {
     pub(super) fn follow_child(&mut self, shard: ShardId) -> bool {
         let parent = self.state.children.remove(&shard);
         if let Some(parent) = parent.and_then(|parent| self.state.cursors.get(&parent)) {
-            // The parent's base for a checkpoint that is under way may be of after the split.
+            // While a checkpoint (a base of every shard) is under way, the child needs a base of its own, because the
+            // parent's may be taken after the split.
             let cursor = first_cursor(parent.recoveries, self.state.checkpoint.is_none());
             self.state.cursors.entry(shard).or_insert(cursor);
         }

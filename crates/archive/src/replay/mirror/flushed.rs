@@ -1,5 +1,9 @@
-//! Deletes the rows of flushed shards. A flush only switches a shard to a new key prefix (its data space), and no log entry
-//! removes the old rows, so a mirror would otherwise grow with every flush.
+//! Deletes the rows (key-value pairs of the storage engine) that a flush such as FLUSHALL has left behind in the
+//! *mirror*: the local copy of a cluster that `export --follow` builds from the shards' logs. It runs after each
+//! *moment*, a consistent snapshot that the mirror hands to the export.
+//!
+//! A flush only switches a shard to a new, numbered key prefix (its *data space*). No log entry removes the old rows, so
+//! the mirror would otherwise grow with every flush.
 
 use std::collections::BTreeSet;
 
@@ -22,10 +26,13 @@ pub(super) struct Flushed {
 }
 
 impl Flushed {
+    /// Finds the spaces that no shard uses any more, and deletes up to `ROWS_MAX` of their rows.
     pub(super) fn delete_some(&mut self, replay: &mut Replay) -> Result<(), EngineError> {
         let shards = replay.shards().filter(|of| of.span.has_hash_slots());
         let used = BTreeSet::from_iter(shards.map(|of| of.space.0));
         let unseen = used.last().map_or(0, |last| last + 1).max(self.unseen);
+        // Spaces that were given out since the last moment count as used, since they may have been filled and flushed
+        // meanwhile.
         self.used.extend(self.unseen..unseen);
         for space in self.used.difference(&used).copied().map(Space) {
             self.ranges.extend(slot_ranges(space, 0, SLOTS));

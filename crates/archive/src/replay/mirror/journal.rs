@@ -1,4 +1,9 @@
-//! Wraps an engine to record which rows are written, and to undo tentative writes.
+//! Wraps the storage engine of the *mirror*, the local copy of a cluster that `export --follow` builds from
+//! the shards' logs. It records which rows (key-value pairs) are written, so that the export compares only
+//! those between two snapshots.
+//!
+//! It can also undo *tentative* writes. The mirror makes those to complete a cross-shard transaction for one
+//! snapshot, before the log entry that really completes it is applied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +14,7 @@ use quorate_storage::engine::{
     BatchSeq, Durability, Engine, EngineError, Pair, Pairs, Snapshot, View, WriteBatch,
 };
 
-/// With more changed rows than fit here, as after a large merge, the reader must compare all rows instead.
+/// With more changed rows than fit here, as after a large merge, the export must compare all rows instead.
 const CHANGED_BYTES_MAX: usize = 32 << 20;
 /// The memory that a row takes in the set, besides its key.
 const ROW_BYTES: usize = 64;

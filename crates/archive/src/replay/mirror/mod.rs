@@ -1,11 +1,16 @@
-//! A replay that does not end: it goes from one consistent cut to the next, and says which rows have changed in between.
+//! The *mirror*: a local copy of a cluster, which `export --follow` keeps current by replaying the *pieces* (stored
+//! objects) of an archive. It yields a series of *moments*, snapshots in which no transaction is torn, and says which rows
+//! have changed in between.
 //!
-//! Each cut is made as for a restore, in a window of three consecutive rounds. A later cut contains the earlier ones, so
-//! its entries are applied for good. There are two exceptions:
+//! A moment is the state at a *cut*: an end position in each shard's log. The cut is found as for a restore, in a *window*
+//! of three consecutive *rounds*, each of which is one reading of all logs by the archiver. A later cut contains the
+//! earlier ones, so its entries are applied for good. There are two exceptions:
 //!
-//! - The Finish that a shard lacks of a whole batch is applied only for the snapshot, and then undone. The log brings it
-//!   later, and entries before it must not see its rows.
-//! - Coordinators stay at the start of the window. Otherwise they would forget decisions that the next cut needs.
+//! - Cross-shard transactions commit in *batches*, by two-phase commit. If a shard has only prepared a committed batch,
+//!   the second phase (Finish) is applied for the snapshot, and then undone. The log brings that Finish later, and the
+//!   entries before it must not see its rows.
+//! - The shards of the batches' coordinators stay at the start of the window. Otherwise they would forget decisions that
+//!   the next cut needs.
 //!
 //! Invariant: a moment depends on the archive and on its time, but not on the moments before it.
 //!
@@ -128,6 +133,7 @@ impl Mirror {
         }
     }
 
+    /// The rounds around a time in the window. `loader.round` is the round that follows the window's three.
     fn bounds(&self, time_ms: u64) -> Bounds {
         Bounds {
             before: self.loader.round - 3,

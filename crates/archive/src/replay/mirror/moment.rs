@@ -45,6 +45,8 @@ pub struct Segment {
 }
 
 impl Moment {
+    /// Takes the moment from a replay that has reached the *cut*: the position in each shard's log at which the moment
+    /// ends.
     pub(super) fn of(
         replay: &mut Replay,
         time_ms: u64,
@@ -56,6 +58,8 @@ impl Moment {
             slots: of.span.slots(),
             prefix: KeyPrefix::sharded(of.space),
         });
+        // Database 0 is divided among the shards by slot. Each other database lies whole in the first shard, unless that
+        // has given it away to a dedicated shard.
         let (mut databases, first) = (vec![Vec::from_iter(sharded)], shards[0]);
         for database in 1..DATABASES {
             let dedicated = replay.shards().find(|of| of.span.database() == Some(database));
@@ -71,6 +75,8 @@ impl Moment {
                 prefix: prefix.map_err(StoreError::from)?,
             }]);
         }
+        // The cut is identified by each shard's applied index, and by the cross-shard transactions that are still prepared
+        // there.
         let mut digest = Xxh3::new();
         for of in shards {
             let (applied, unfinished) = (
