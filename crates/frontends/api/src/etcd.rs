@@ -1,5 +1,9 @@
-//! Calls on etcd's key spaces, and the permissions that they need. As for ordered keys, each is checked as `get`, `set` or
-//! `del` on its keys.
+//! Calls on etcd's key spaces, and the permissions that they need. A cluster can have several such key spaces, each with a
+//! name and each like an etcd of its own.
+//!
+//! ACL rules name Redis commands, so each call is checked as `get`, `set` or `del`. The last two arguments of `may_in` are
+//! single keys and a range, so with `[]` and `None` it checks only the command. The range `KeyRange::default()` stands for
+//! all keys.
 //!
 //! Codes such as U1 name rules in `docs/internals/rules.md`.
 
@@ -125,8 +129,9 @@ pub enum Call {
 }
 
 impl Call {
-    /// Whether a node that is cut off makes the call by the users that it last knew (U1). etcd serves local reads so. Renewals
-    /// must go on, because the key space may still have its majority, and then expires leases.
+    /// Whether a node that cannot confirm its ACL users may check this call against those that it last knew (U1). That
+    /// holds for reads of the local replica, which etcd too serves without a majority. It also holds for lease renewals:
+    /// the key space's shard may still have its majority, and would let the leases expire.
     #[must_use]
     pub fn accepts_stale_users(&self) -> bool {
         matches!(
@@ -141,6 +146,7 @@ impl Call {
 
     pub(crate) fn authorize(&self, user: &User, name: &Name) -> Result<(), Forbidden> {
         let may_run = |command| may_in(user, Space::Etcd(name), command, [], None);
+        // Facts that name no key, such as the revision, are open to readers and writers alike.
         let may_look_up = || may_run("set").or_else(|_| may_run("get"));
         let may_delete_all = || may_in(user, Space::Etcd(name), "del", [], Some(&KeyRange::default()));
         match self {
@@ -148,6 +154,7 @@ impl Call {
                 ranges
                     .iter()
                     .try_for_each(|(key, end)| may_use(user, name, "get", key, end))?;
+                // The list may be empty, as for the list of members. The user must then still have some access.
                 may_look_up()
             }
             Self::MayWrite(ranges) => {
@@ -157,7 +164,8 @@ impl Call {
             Self::Read(Read::Range(query), _) => (query.request.iter())
                 .try_for_each(|range| may_use(user, name, "get", &range.key, &range.range_end)),
             Self::Read(Read::Events(query), _) => may_use(user, name, "get", &query.key, &query.range_end),
-            // Only the answer shows which keys a lease has. The front end asks as the node, and checks them then.
+            // Which keys a lease has is not known yet, so listing them needs the right to read all. The front end avoids
+            // that: it lists them under the node's own login, and then checks the client with `MayRead`.
             Self::Read(Read::Lease(call) | Read::KeepAlive(call), _) if call.lists_keys => {
                 may_in(user, Space::Etcd(name), "get", [], Some(&KeyRange::default()))
             }
@@ -165,6 +173,7 @@ impl Call {
             Self::Read(Read::KeepAlive(_), _) | Self::Write(Write::Grant(_) | Write::Renew(_)) => {
                 may_run("set")
             }
+            // Revoking a lease deletes its keys. A limited revocation names them, and fails if the lease has any other.
             Self::Write(Write::Revoke(revoke)) if revoke.is_limited => {
                 may_in(user, Space::Etcd(name), "del", &revoke.keys, None)
             }
@@ -215,6 +224,7 @@ fn authorize_txn(user: &User, name: &Name, txn: &TxnRequest) -> Result<(), Forbi
                 authorize_txn(user, name, nested)?;
                 continue;
             }
+            // An empty operation has no key to check, and the model refuses it.
             Err(_) => continue,
         };
         may_use(user, name, command, key, end)?;

@@ -11,6 +11,7 @@
 //! | [`ordered`] | calls on ordered keys, and the permissions that they need |
 //! | [`etcd`] | the same for etcd's key space |
 //! | `outcome` | typed answers and failures |
+//! | `error_replies` | the error texts for refused requests and unknown outcomes |
 //! | `field` | rows with named fields |
 //! | `listing` | the controller's lists, as such rows |
 //! | `operations` | words for what the scheduler does, and why |

@@ -1,4 +1,7 @@
 //! Converts the controller's lists (stores, shards, moves and so on) to rows with named fields.
+//!
+//! The *controller* is the Raft group that manages the cluster. It assigns shards to *groups* of stores, and a
+//! *config* is a numbered version of that assignment. RESP and HTTP each encode the rows for operators.
 
 use bytes::Bytes;
 use quorate_proto::{
@@ -34,7 +37,7 @@ pub enum Listing {
     Losses,
     /// Archives.
     Archives,
-    /// Holds on the safe point.
+    /// Holds by which services keep MVCC garbage collection from passing a timestamp (the safe point).
     Holds,
 }
 

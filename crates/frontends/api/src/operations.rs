@@ -1,5 +1,6 @@
-//! Words for the controller's scheduling operations: what each does, why, and what stands in its way. Programs get a
-//! fixed name for each, and people a phrase.
+//! Describes the operations that the *controller* (the Raft group that manages the cluster) schedules, such as
+//! moves, splits and merges of shards: what each does, why, and what stands in its way. Programs get a fixed name
+//! for each, and people a phrase.
 
 use bytes::Bytes;
 use quorate_proto::{OperationRow, OperationState, Reason, Task};

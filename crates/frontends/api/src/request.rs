@@ -1,5 +1,9 @@
 //! Typed requests, for HTTP and gRPC. Each needs the same permission, and writes the same audit line, as the equivalent
 //! `QUORATE` command.
+//!
+//! A request is checked by `authorize`, and then `prepare` turns it into a request to the store. Most go to the
+//! *controller*, the Raft group that manages the cluster. It assigns shards to groups of stores (the *placement*), and
+//! a *config* is a numbered version of that assignment.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +45,7 @@ pub enum Request {
     Operations,
     /// The archives.
     Archives,
-    /// The holds on the safe point.
+    /// The holds by which services keep MVCC garbage collection from passing a timestamp (the safe point).
     Holds,
     /// A dry run of a placement change.
     Plan(PlacementCommand),

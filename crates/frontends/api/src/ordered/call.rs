@@ -1,4 +1,6 @@
-//! Typed requests on the ordered key spaces, as gRPC clients make them.
+//! Typed requests on the ordered key spaces `raw` and `txn`, as TiKV's gRPC clients make them. For each call,
+//! this file gives the permission that it needs, its *reach* (the key spaces for which the user needs a grant),
+//! and the request to the store.
 
 use quorate_acl::User;
 use quorate_proto::ordered::{LockWait, OrderedRead, OrderedWrite};

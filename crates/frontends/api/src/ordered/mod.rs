@@ -1,4 +1,5 @@
-//! Calls on ordered keys, and the permissions that they need.
+//! Calls on the ordered key spaces of TiKV's clients (`raw` and `txn`). `call` has the typed requests, and
+//! `rights` the permissions that they need.
 
 mod call;
 mod rights;

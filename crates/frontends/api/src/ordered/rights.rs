@@ -1,5 +1,8 @@
-//! Permissions for ordered keys. ACL rules name Redis commands, so each call is checked as `get`, `set` or `del` on its
-//! keys and its range.
+//! Permissions for *ordered keys*: the key spaces `raw` and `txn` of TiKV's clients. ACL rules name Redis commands, so each
+//! call is checked as `get`, `set` or `del` on its keys and its range.
+//!
+//! A call also has a *reach*: the key spaces for which the user needs a grant, and whether it destroys data in bulk. The
+//! *safe point* is the timestamp before which old versions may be garbage collected.
 
 use bytes::Bytes;
 use quorate_acl::{CheckedCommand, Denial, Rights, Space, User};
@@ -138,7 +141,8 @@ pub(super) fn may<'a>(
     may_in(user, Space::Tikv, command, keys, range)
 }
 
-/// Whether a user may run a command on these keys and this range.
+/// Whether a user may run a command on these keys and this range. Without keys and range, only the command is checked.
+/// `KeyRange::default()` is the range of all keys.
 pub(crate) fn may_in<'a>(
     user: &User,
     space: Space<'_>,
