@@ -1,4 +1,5 @@
-//! Notices that other clients write to a follower's target.
+//! Notices that other clients write to the *target* of an `import --follow` or `export --follow`: the server or cluster
+//! that it keeps equal to its source. The *follower* here is that process, not a Raft follower.
 //!
 //! Redis and Quorate count the calls of each command, also within scripts and transactions. A follower counts the writes
 //! that it commits, and any excess is somebody else's. The counts are stored with the follower's position, so they cover
@@ -17,7 +18,8 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::link::{Link, LinkError, field, text_of};
 
-/// Changes wait while the nodes are asked, so one that the follower does not write through gets only this long.
+/// The time limit for asking a node other than the one that the follower writes through. It is short, because no changes
+/// are copied meanwhile.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// These commands have the flag `write`, but change no key of Redis by themselves.
 const KEYLESS: [&str; 4] = ["once", "function|", "raw|", "txn|"];

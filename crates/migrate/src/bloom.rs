@@ -1,4 +1,5 @@
-//! Moves Bloom filters as the chunks of BF.SCANDUMP and BF.LOADCHUNK.
+//! Helps imports and exports to copy Bloom filters, as the chunks of BF.SCANDUMP and BF.LOADCHUNK. Also rewrites the
+//! commands on filters that an import cannot replay as they are.
 
 use bytes::Bytes;
 use quorate_client::resp::Reply;
@@ -10,8 +11,9 @@ use crate::item::{PART_BYTES, parse};
 /// The largest `EXPANSION` that Quorate takes.
 const EXPANSION_MAX: u64 = 32768;
 
-/// Divides consecutive chunks into parts. A key of one part is sent as a RESTORE, whose payload also has the zeros that
-/// chunks leave out. So only a small filter may be one part, however few chunks a large one has.
+/// Divides consecutive chunks into *parts*, the units in which a large value is sent. A key of one part is sent as a
+/// RESTORE, whose payload also has the zeros that chunks leave out. So only a small filter may be one part, however few
+/// chunks a large one has.
 pub(crate) fn parts(chunks: Vec<Chunk>) -> Vec<Value> {
     let header = chunks
         .first()
@@ -21,6 +23,7 @@ pub(crate) fn parts(chunks: Vec<Chunk>) -> Vec<Value> {
     if is_small && module::put_filter(&mut Vec::new(), &chunks).is_some() {
         return vec![Value::Bloom(chunks)];
     }
+    // The empty part at the end keeps a filter of one chunk from being a single part.
     let singles = chunks.into_iter().map(|chunk| vec![chunk]);
     singles.chain([Vec::new()]).map(Value::Bloom).collect()
 }

@@ -1,5 +1,6 @@
-//! The keys in which a following import or export keeps its position. A following export and a comparison
-//! skip them.
+//! The keys in which `import --follow` and `export --follow` (a *following* import or export) record how far
+//! they have come. They are stored among the users' keys on the receiving side, so a following export and a
+//! comparison skip them.
 
 use quorate_client::resp::Reply;
 use quorate_client::slots::slot_of;
@@ -9,7 +10,8 @@ use crate::failure::Failure;
 use crate::import::follow::{CHECKPOINT, PREFIX};
 use crate::link::LinkError;
 
-/// The marker of a following export, in database 0 of its target.
+/// The key that says which state of the cluster the target of a following export holds. It is in database 0
+/// there.
 pub(crate) const EXPORT_MARKER: &str = "quorate:export";
 /// A key next to it that exists only while a transaction is being sent.
 pub(crate) const EXPORT_GUARD: &str = "quorate:export:guard";
@@ -37,6 +39,7 @@ pub(crate) fn is_bookkeeping(key: &[u8]) -> bool {
 
 /// Whether a following import has begun in this cluster, and has not been finished.
 pub(crate) fn is_importing(cluster: &mut Cluster) -> Result<bool, Failure> {
+    // The import's position is a key in the sharded database, whose number is `spread`.
     let database = cluster.shape.spread.to_string();
     cluster.retry(|link| {
         let reply = match link.ask(&[b"SELECT", database.as_bytes()])? {

@@ -1,5 +1,9 @@
-//! The connection to the Quorate cluster. Requests go through one node in proxy mode. After a transient error they
-//! are retried through the next node. Bulk writes can first be tried at their leaders.
+//! The connection of imports, exports and comparisons to the Quorate cluster. Requests go through one node in *proxy mode*,
+//! in which it forwards them instead of redirecting. After a transient error they are retried through the next node. Bulk
+//! writes can first be tried at their leaders.
+//!
+//! Only one of the 16 databases is *sharded* by hash slot. Its internal number is 0, but in *single mode* clients see it as
+//! 15.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -142,7 +146,7 @@ impl Cluster {
         } else {
             link.expect("QUORATE MODE proxy")?;
         }
-        // Copies of different keys need no order.
+        // Copies of different keys need no order. With `work`, most commands on different slots may overtake each other.
         link.ask(&[b"QUORATE", b"ORDER", b"work"])?;
         // The remaining information is optional, because the user may lack permission for it.
         match link.info("INFO quorate") {

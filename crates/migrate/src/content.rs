@@ -1,4 +1,6 @@
-//! The commands that put a value, or a part of one, into a key.
+//! Makes the Redis commands with which an import, export or restore writes a value: one SET or RESTORE for a whole
+//! value, and commands such as RPUSH for each *part* of a large one. A *deadline* is an expiry time, and a `TimedHash`
+//! is a hash whose fields may have deadlines.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Where the JSON modules of Redis and Valkey differ from Quorate, so that a replayed command may give another document.
+//! Tells an import where the JSON modules of Redis and Valkey differ from Quorate, so that a command that it replays may
+//! give another document.
 //!
 //! Quorate's JSON commands are those of Redis 8.8. valkey-json has other rules for numbers, wildcards and emptied documents,
 //! older versions of Redis differ in some of those, and newer ones have a larger language of paths.

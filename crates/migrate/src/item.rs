@@ -1,5 +1,5 @@
-//! `Item`, the common representation into which all sources are read: parts of keys, commands, function libraries, and
-//! things that cannot be migrated.
+//! `Item`, the common representation into which all sources of an import, export or restore are read: parts of keys,
+//! commands, function libraries, and things that cannot be migrated.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};

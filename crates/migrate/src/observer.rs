@@ -1,4 +1,4 @@
-//! Callbacks for progress and warnings.
+//! Callbacks by which imports, exports and restores report progress and warnings to the command line.
 
 /// Receives progress and warnings. It is called from both the reading and the writing thread.
 pub trait Observer: Send + Sync {

@@ -1,4 +1,4 @@
-//! The rate limit of all tools.
+//! The rate limit of imports, exports, backups and the other tools that copy keys.
 
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};

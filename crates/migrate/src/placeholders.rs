@@ -1,4 +1,5 @@
-//! Preserves pending entries whose stream entry was deleted, when a stream is written as commands.
+//! Preserves a consumer group's pending entries whose stream entry was deleted, when an import or export writes a Redis
+//! stream as commands. A stream arrives in *parts*, each a list of *pieces* such as entries and groups.
 //!
 //! XCLAIM can make only an existing entry pending, and XADD can add entries only in order. So the stream is buffered
 //! until its groups are known. Then a placeholder entry is inserted for each deleted pending entry, and removed again

@@ -1,4 +1,5 @@
-//! The writes that put an item into Quorate or Redis, and what their replies mean.
+//! Turns an *item* (a key or a part of one, a command, or a function library, as read from a source) into the writes
+//! that put it into Quorate or Redis, and interprets their replies. Imports, exports and restores share this.
 //!
 //! A small value is one write. A large collection is built under a temporary name in the same slot, and renamed after
 //! its last part. So clients never see half of it, and an existing key is either kept or replaced atomically.

@@ -1,4 +1,5 @@
-//! Sends a follower's transactions under `ONCE`, so that a cluster keeps their replies.
+//! Sends the transactions of `import --follow` and `export --follow` to a Quorate cluster under `ONCE`. That command gives
+//! a write a session id and a sequence number, under which the cluster keeps its reply.
 //!
 //! A command can fail while the rest of its transaction commits. So a transaction stores its own [`CommitAttempt`], and whoever
 //! finds that after a broken connection or a crash can still learn of the error.

@@ -1,7 +1,9 @@
 //! Separates the users' data from what the tools keep among it, for restores and exports.
 //!
-//! A backup holds the keys as they are stored. That includes the marker of a standby, collections that were being built,
-//! and during a following import its position and its withheld deadlines. None of that means anything in another place.
+//! A backup holds the keys as they are stored. That includes the key in which an `export --follow` into this cluster
+//! records its position, and collections that were being built under temporary names. During an `import --follow` (a
+//! *following import*) it also includes that import's position, and *withheld* deadlines: expiry times that are shifted far
+//! into the future until the import ends. None of that means anything in another place.
 
 use quorate_proto::{Content, Field, Record};
 

@@ -1,4 +1,4 @@
-//! Reduces keys to fingerprints that do not depend on how a server stores them.
+//! For `compare`: reduces keys to fingerprints that do not depend on how a server stores them.
 //!
 //! DUMP would not do: its bytes differ between servers, and it blocks Redis for a large value. So values are read in pages,
 //! with one pipeline for the next pages of all keys. The digest is the sum of the hashes of a value's elements, so their
@@ -23,7 +23,7 @@ const STRING_PAGE_BYTES: usize = 64 << 10;
 /// A key's first page has few elements, because they may be large. Later ones aim at [`STRING_PAGE_BYTES`].
 const FIRST_PAGE: usize = 16;
 const PAGE_MAX: usize = 1024;
-/// The error of a deadline that is computed from a time to live.
+/// The possible error of an expiry time (*deadline*) that is computed from a time to live.
 const TTL_TOLERANCE_MS: u64 = 2_000;
 
 /// What is compared of a key.

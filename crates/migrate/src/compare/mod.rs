@@ -1,4 +1,5 @@
-//! Compares the keys of the cluster with those of a Redis, a Redis Cluster or another cluster, while both serve.
+//! `quorate compare`: compares the keys of the cluster with those of a Redis, a Redis Cluster or another cluster, while
+//! both serve.
 //!
 //! Both sides are scanned, and each key is reduced to a fingerprint with ordinary reads. A key whose fingerprints differ is
 //! only a suspect, because a write may be on its way from one side to the other. Suspects are read again for a while.

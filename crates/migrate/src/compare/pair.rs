@@ -1,4 +1,6 @@
-//! Compares chosen keys of the cluster with those of a Redis whose writers have stopped.
+//! Compares chosen keys of the cluster with those of a Redis whose writers have stopped. `import --follow`
+//! does this at its end, for the keys whose replay may not have been exact. A key is compared by its
+//! *fingerprint*: its type, length, expiry time and a digest of its value.
 
 use bytes::Bytes;
 use quorate_client::Endpoint;

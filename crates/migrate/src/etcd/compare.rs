@@ -1,4 +1,5 @@
-//! Compares an etcd with a key space. Each is read at one revision, in the order of its keys, so both may serve meanwhile.
+//! Compares an external etcd with one of the cluster's etcd *key spaces*, each of which serves etcd's API like an etcd of
+//! its own. Each is read at one revision, in the order of its keys, so both may serve meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

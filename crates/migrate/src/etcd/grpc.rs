@@ -1,4 +1,4 @@
-//! A gRPC connection to one member of etcd.
+//! A gRPC connection to one member of an external etcd, which is being imported or compared with the cluster.
 
 use std::cell::RefCell;
 use std::io;

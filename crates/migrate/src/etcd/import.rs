@@ -1,10 +1,12 @@
-//! Copies an etcd at one revision, follows its events, and hands the key space to clients.
+//! Imports a running etcd (the *source*) into one of the cluster's etcd *key spaces*. It copies the source at one revision,
+//! and then follows its events. The *cutover* ends the import, and opens the key space to clients. Each write to the key
+//! space is a numbered *step*.
 //!
-//! The key space keeps the position, so a new connection or a new process goes on from there. But the source may have been
-//! restored from a snapshot meanwhile, and have other keys under the same revisions. So all keys are compared after each
-//! new connection, as soon as it has caught up. A comparison that is interrupted goes on where it was: a source that is restored
-//! in the short time of those retries shows by its lower revision, or by a compaction.
-//! The cutover then needs only the last events and the leases.
+//! The key space stores how far the import has come, so a new connection or a new process goes on from there. But the
+//! source may have been restored from a snapshot meanwhile, and have other keys under the same revisions. So all keys are
+//! compared after each new connection, as soon as it has caught up. An interrupted comparison resumes where it was. If the
+//! source was restored during that short interruption, its lower revision or a compaction reveals it. The cutover then
+//! needs only the last events and the leases.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -47,7 +49,7 @@ struct Importer<'a> {
     sides: &'a Sides<'a>,
     source: Source<'a>,
     target: Target,
-    /// Rises for the cutover. `None` if the import does not follow.
+    /// Set to ask for the cutover. `None` if the import does not follow.
     stop: Option<&'a AtomicBool>,
     /// When the last put has arrived.
     last_put: Option<Instant>,
@@ -66,7 +68,7 @@ struct Events {
 
 impl Sides<'_> {
     /// Imports into a key space that was never written, or resumes an import. With `stop` it follows the source until that
-    /// rises. With `copies_again` it discards what an unfinished import has left.
+    /// flag is set. With `copies_again` it discards what an unfinished import has left.
     ///
     /// # Errors
     /// If it has not caught up. The key space then goes on refusing clients.
@@ -144,6 +146,7 @@ impl Importer<'_> {
             begin,
             ..ImportStep::default()
         })?;
+        // Each empty step deletes some more of what an earlier import has left.
         while !self.target.state.clear_from.is_empty() {
             self.target.step(ImportStep::default())?;
         }

@@ -1,4 +1,5 @@
-//! Imports a running etcd with its revisions, versions and leases, and compares one with a key space.
+//! Imports a running etcd with its revisions, versions and leases, and compares one with a *key space*. A
+//! cluster can have several key spaces for etcd's clients, each like an etcd of its own.
 //!
 //! | file | what it does |
 //! | --- | --- |

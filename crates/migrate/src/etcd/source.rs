@@ -1,4 +1,5 @@
-//! Reads the keys, events and leases of an etcd, through any of its members. It never writes.
+//! Reads the keys, events and leases of an external etcd (the *source* of an import or a comparison), through any of its
+//! members. It never writes.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -20,11 +21,12 @@ use super::{Sides, ZERO, range_from};
 use crate::failure::Failure;
 use crate::pace::Pace;
 
-/// etcd limits a page only by its number of keys, so that follows the size of the last page.
+/// The size that a page should have. etcd limits a page only by its number of keys, so that number is adjusted by the size
+/// of the last page.
 const PAGE_BYTES: usize = 4 << 20;
 const PAGE_KEYS_MIN: i64 = 8;
-/// The next values may be of any size, and etcd holds a whole page in memory. But it also counts all remaining keys for each
-/// page. So a page has more keys than the first of these only if there would be more than `PAGES_MAX` pages.
+/// The next values may be of any size, and etcd holds a whole page in memory. But it also counts all remaining keys for
+/// each page. So the limit is the lower end of this range, and rises only if there would be more than `PAGES_MAX` pages.
 const PAGE_KEYS_MAX: RangeInclusive<i64> = 64..=2_000;
 const PAGES_MAX: i64 = 1_000;
 const LEASES_AT_ONCE: usize = 64;

@@ -1,4 +1,6 @@
-//! The key space in the cluster. It is reached through the commands of backups, so the tools need no port for etcd's clients.
+//! The cluster's side of an import from etcd, or of a comparison with one: reads and writes one of the cluster's etcd *key
+//! spaces*. The calls are wrapped in `QUORATE BACKUP` and `QUORATE RESTORE`, so the tools need no port for etcd's clients.
+//! An import writes in numbered *steps*.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -21,7 +23,7 @@ pub(super) struct Target {
     name: Name,
     /// The key space's state after the last step.
     pub(super) state: State,
-    /// Names this process to the key space.
+    /// A random number by which the key space tells this process's steps from those of another import.
     run: u64,
     steps: u64,
 }

@@ -1,4 +1,4 @@
-//! Writes keys as an RDB file or as commands.
+//! Writes the keys of `quorate export` as an RDB file or as commands.
 
 use std::io::{self, Seek as _, Write};
 

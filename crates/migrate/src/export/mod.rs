@@ -1,4 +1,8 @@
-//! Copies a snapshot of the cluster to a running Redis or into a file.
+//! `quorate export`: copies a snapshot of the cluster to a running Redis or into a file.
+//!
+//! `snapshot` reads the keys, `modules` handles the types that need a Redis module, and `file` writes the file formats.
+//! `follow` is `export --follow`, which keeps a Redis up to date: `changes` derives its commands, and `share` says which
+//! keys go to which server.
 
 mod changes;
 pub(crate) mod file;
@@ -53,6 +57,8 @@ pub struct Export<'a> {
 impl Export<'_> {
     /// Passes every function library and every key of the users to `take`, for a file of this format or else for a Redis.
     fn walk(&self, format: Option<Format>, take: &mut Take<'_>) -> Result<(), Failure> {
+        // Commands cannot make a deleted stream entry pending, so streams that are written as commands get placeholder
+        // entries.
         let mut placeholders = match format {
             Some(Format::Rdb) => None,
             Some(_) => Some(Placeholders::for_all_streams()),

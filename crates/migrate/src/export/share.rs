@@ -1,4 +1,5 @@
-//! The keys that one server of a following export's target holds: all, or those of a master's slots in a Redis Cluster.
+//! The keys that one server gets from `export --follow`, which keeps a Redis up to date with the cluster: all keys, or
+//! in a Redis Cluster those of one master's slots.
 
 use quorate_client::slots::slot_of;
 
@@ -9,7 +10,8 @@ use crate::redis::is_in_slots;
 pub(super) struct Share {
     /// The first and last slot of each range, in order. Empty outside a Redis Cluster.
     pub(super) slots: Vec<(u16, u16)>,
-    /// The names of the export's own keys on that server.
+    /// The names of the export's own keys on that server. The marker records its position, and the guard aborts a
+    /// transaction whose keys may have expired.
     pub(super) marker: String,
     pub(super) guard: String,
 }
@@ -49,6 +51,7 @@ pub(super) fn own_slots(link: &mut Link) -> Result<Vec<(u16, u16)>, LinkError> {
         let (first, last) = word.split_once('-').unwrap_or((word, word));
         Some((first.parse().ok()?, last.parse().ok()?))
     };
+    // The slots follow the eight fixed fields of the line.
     let slots: Option<Vec<_>> = own.split_whitespace().skip(8).map(range).collect();
     slots.filter(|slots| !slots.is_empty()).ok_or_else(|| {
         LinkError::permanent(format!("{} is moving slots, or is no master any more", link.addr))

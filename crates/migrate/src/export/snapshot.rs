@@ -1,4 +1,7 @@
 //! Reads the keys of an export from the backup records of a point-in-time snapshot.
+//!
+//! A *record* holds a key, or some elements of a large one. Each is turned into *items*, which the export writes to a
+//! file or a Redis.
 
 use bytes::Bytes;
 use quorate_model_redis::DATABASES;
@@ -22,7 +25,7 @@ pub struct Snapshot {
     pub keys: [u64; DATABASES as usize],
     /// The libraries of functions in the format of FUNCTION DUMP, if there are any.
     pub functions: Option<Bytes>,
-    /// Tells the users' keys from those of the tools.
+    /// Tells the users' keys from those in which imports and exports keep their own state.
     pub user_data: UserData,
 }
 

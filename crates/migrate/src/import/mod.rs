@@ -1,4 +1,9 @@
-//! Copies keys from a running Redis, an RDB file or an append-only file, or runs a file of commands.
+//! `quorate import`: copies keys from a running Redis, an RDB file or an append-only file, or runs a file of commands.
+//!
+//! `batch` divides the source into batches of writes, `once` sends each exactly once, and `state` saves the position,
+//! so that an interrupted import resumes. `users` imports ACL users, `hidden` refuses databases that clients could not
+//! select, and `unsupported` lists the source's commands that Quorate lacks. `follow` is `import --follow`, which
+//! replicates a running Redis.
 
 pub(crate) mod batch;
 pub(crate) mod follow;
@@ -137,6 +142,7 @@ impl Import {
         while let Some(item) = source.next()? {
             let plan = planner.plan(item);
             pace.wait(plan.writes.len());
+            // Nothing is sent, so each write is counted as if its reply had reported success.
             let assumed = plan
                 .writes
                 .iter()
@@ -292,6 +298,7 @@ impl Import {
         is_resumed: bool,
     ) -> Result<(), Failure> {
         let mut pace = Pace::new(self.rate);
+        // A resumed import first repeats the batch of its state file. A new one has no writes here.
         let replies = once::send(cluster, &state.sessions, &state.writes, is_resumed)?;
         settle(&state.writes, &replies, &mut state.tally, &*self.observer);
         // Under a rate limit, ten batches a second.

@@ -1,9 +1,10 @@
-//! Sends a batch so that each write runs once and in its order, however often the batch is sent.
+//! Sends a batch of an import's or a restore's writes to the cluster so that each write runs once and in its order,
+//! however often the batch is sent.
 //!
 //! When a leader changes, one write of a pipeline may fail while the next one succeeds, and a retry would reorder them.
 //! So requests in flight never depend on each other: all writes of a batch that may share a key (same slot, or same
-//! unsharded database) form one transaction, and a batch is answered before the next is sent. Each request is wrapped
-//! in `ONCE`, so the shard deduplicates retries.
+//! unsharded database) form one transaction, and a batch is answered before the next is sent. Each request is wrapped in
+//! Quorate's command `ONCE`, which gives it a session id and a sequence number. By those the shard deduplicates retries.
 //!
 //! A node keeps a connection's transactions in order across slots, which costs a commit for each, or a trip through the
 //! coordinator. Plain writes do not wait for each other, and share their commits. So writes that are known to share no
@@ -127,6 +128,7 @@ impl WriteGroup<'_> {
     /// A reply for each write, or the error that says why there is none yet.
     fn replies(&self, link: &mut Link) -> Result<Result<Vec<Reply>, String>, LinkError> {
         let is_single = self.single().is_some();
+        // In a transaction, MULTI and each queued write have a reply before that of EXEC.
         for _ in (0..=self.writes.len()).filter(|_| !is_single) {
             if let error @ Reply::Error(_) = link.reply()? {
                 return Err(link.unexpected("a write", &error));
@@ -177,7 +179,7 @@ pub(crate) fn send(
     {
         return Ok(vec![flush(cluster, write, is_repeat)?]);
     }
-    // Nodes give a large command more time, too.
+    // One more timeout for each 16 MiB. Nodes give a large command more time, too.
     let timeout = cluster.timeout * (1 + (writes.iter().map(Write::bytes).sum::<usize>() >> 24) as u32);
     let mut replies = vec![None; writes.len()];
     for (database, requests) in &requests(writes) {
@@ -187,6 +189,7 @@ pub(crate) fn send(
             link.expect(&format!("SELECT {database}"))?;
             Answers::of(requests, link, sessions)
         };
+        // `spread` is the number of the sharded database, the only one whose keys are divided by slot.
         if *database == cluster.shape.spread && requests.len() >= DIRECT_REQUESTS_MIN {
             let with_slots = requests.iter().map(|request| (request.writes[0].1.slot, request));
             for answers in cluster.at_leaders(with_slots, exchange)? {

@@ -1,7 +1,8 @@
 //! The file from which an import is resumed.
 //!
 //! The file is replaced before each batch is sent, and contains that batch. So whenever the process is killed, all
-//! earlier batches have run, no later one has been sent, and this one can be sent again under the same sessions.
+//! earlier batches have run, no later one has been sent, and this one can be sent again under the same *sessions*,
+//! the ids by which the cluster recognizes a repeated write.
 //!
 //! ```text
 //! a line of JSON; the words of each write in RESP; checksum:u64
@@ -31,6 +32,7 @@ const MAGIC: &[u8] = b"quorate import 1 ";
 pub(super) struct State {
     pub(super) shape: Shape,
     pub(super) choices: Choices,
+    /// A random number that makes the import's temporary key names unique.
     pub(super) run: u64,
     /// The position in the source after the batch.
     pub(super) position: Position,

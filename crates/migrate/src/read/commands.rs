@@ -1,4 +1,5 @@
-//! Reads commands: lines as redis-cli takes them, and RESP as in append-only files. They may be mixed.
+//! Reads the commands of an import: lines as redis-cli takes them, and RESP as in append-only files. They may be
+//! mixed.
 
 use std::collections::VecDeque;
 use std::io::Read;

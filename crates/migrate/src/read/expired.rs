@@ -1,4 +1,5 @@
-//! Detects commands that modify a key whose deadline has passed since the file was written.
+//! While `quorate import` runs a file of commands, detects those that modify a key whose expiry time (*deadline*) has
+//! passed since the file was written.
 //!
 //! Suppose a file has `SET k 1 PXAT t` followed by `INCR k`, and `t` is now in the past. Redis expires no keys while it
 //! loads a file, but a running cluster does: the key would vanish at once, and INCR would recreate it with a wrong

@@ -1,4 +1,5 @@
-//! A file or standard input. It may begin with an RDB file, as append-only files do; the rest is commands.
+//! Reads a file or standard input for `quorate import`. It may begin with an RDB file, as append-only files do; the
+//! rest is commands.
 
 use std::io::{self, Read};
 

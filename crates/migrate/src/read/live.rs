@@ -1,4 +1,5 @@
-//! Reads a running Redis, or the masters of a Redis Cluster, by SCAN and DUMP. It sends no command that writes.
+//! For `quorate import`: reads a running Redis, or the masters of a Redis Cluster, by SCAN and DUMP. It sends no command
+//! that writes.
 //!
 //! DUMP gives a key as it is at one moment, however large. Its reply is read part by part as it comes.
 

@@ -1,4 +1,5 @@
-//! Reads an append-only file by replaying all of it locally, and then returns the keys that Redis would have loaded.
+//! Reads an append-only file for `quorate import` by replaying all of it locally, and then returns the keys that Redis
+//! would have loaded.
 //!
 //! Sending its commands to the cluster would give other results: a key could expire before a later command extends its
 //! deadline, commands may span slots, and commands of newer servers are unknown.

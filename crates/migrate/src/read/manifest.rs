@@ -1,4 +1,4 @@
-//! Finds the files of an `appendonlydir`.
+//! Finds the files of a Redis `appendonlydir` from its manifest, for `quorate import`.
 
 use std::fs;
 use std::io::Read as _;

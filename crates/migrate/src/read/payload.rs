@@ -1,4 +1,5 @@
-//! Reads the payload of a RESTORE command.
+//! Reads the payload of a RESTORE command that an import finds in an append-only file or a replication stream.
+//! The value is passed on in *parts* of bounded size.
 
 use quorate_model_redis::commands::dump::{self, Input as _, Reader};
 
@@ -18,6 +19,7 @@ pub(super) fn read(
     mut take: impl FnMut(Item) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut reader = Reader::new(Input::new(payload));
+    // The last eight bytes are a checksum, or zeros if there is none.
     let is_whole = payload
         .split_last_chunk()
         .is_some_and(|(rest, sum)| [0, dump::checksum(0, rest)].contains(&u64::from_le_bytes(*sum)));

@@ -1,4 +1,6 @@
-//! Turns the records of a backup into items.
+//! Turns the *records* of a backup, each a key or some elements of a large one, into the *items* that exports and
+//! partial restores write. A collection is cut into *parts* of bounded size. A key that no command could carry is
+//! reported as left out.
 
 use bytes::Bytes;
 use quorate_model_redis::backup::Piece as Stored;

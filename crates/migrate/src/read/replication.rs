@@ -1,4 +1,5 @@
-//! Reads what a master sends to a replica: a snapshot in the RDB format, and then commands as in an append-only file.
+//! For `import --follow`: reads what a Redis master sends to a replica: a snapshot in the RDB format, and then
+//! commands as in an append-only file.
 
 use std::io::Read;
 

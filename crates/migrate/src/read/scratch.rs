@@ -1,4 +1,6 @@
-//! A temporary on-disk key space in which an append-only file is replayed, with Quorate's own command implementations.
+//! A temporary on-disk key space in which `quorate import` replays an append-only file, with Quorate's own command
+//! implementations. The resulting keys are saved as an RDB file, which is then imported. What cannot be replayed is
+//! reported to the user as *left out*.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufWriter, Seek as _, Write as _};
@@ -144,6 +146,7 @@ impl Scratch {
             Inspected::Read => return Ok(None),
             Inspected::Other if words[0] != "CLUSTER" => return Ok(Some(left_out(Reason::NoWrite))),
             Inspected::Malformed => return Ok(Some(left_out(Reason::Arguments))),
+            // The keys of these commands are not known, so the first argument is taken for one.
             Inspected::Unknown | Inspected::Other => vec![1],
         };
         if keys

@@ -1,4 +1,5 @@
-//! Runs the scripts of an append-only file. Before 7.0, Redis could log a script itself rather than its effects.
+//! Runs the Lua scripts of an append-only file, while an import replays that locally. Before 7.0, Redis could
+//! log a script itself rather than its effects.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

@@ -1,4 +1,5 @@
-//! Reads an RDB-encoded stream in parts of bounded size.
+//! Reads an RDB-encoded Redis stream for an import. It yields *pieces*, such as entries and consumer groups,
+//! in *parts* of bounded size.
 
 use std::collections::VecDeque;
 

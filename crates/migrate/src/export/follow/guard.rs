@@ -1,7 +1,10 @@
-//! Keeps a transaction from changing a key in place after that key has expired on the target, which would leave a fragment.
+//! Keeps a transaction of `export --follow` from changing a key in place after that key has expired on the *target* (the
+//! Redis that is kept up to date). An SADD, for example, would create the set anew with only the new members. Keys that
+//! need this protection are *guarded*.
 //!
 //! The keys cannot be watched themselves: a Quorate target watches only one database at a time, and each field that expires
-//! would break the watch of its hash. So one guard key is watched, which expires shortly before the first of them.
+//! would break the watch of its hash. So one guard key is watched, which expires shortly before the first of them. Its
+//! expiry aborts the transaction.
 
 use quorate_client::resp::Reply;
 

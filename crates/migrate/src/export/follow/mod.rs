@@ -1,8 +1,9 @@
-//! A following export: keeps a Redis or another cluster current (`docs/adr/0058-following-export.md`).
+//! `export --follow`: keeps a Redis or another cluster (the *target*) up to date (`docs/adr/0058-following-export.md`).
 //!
-//! The archiver's feed yields *moments*: states of the cluster in which every transaction is whole or absent. The first is
-//! copied. From then on, the difference between two moments is sent as one transaction, which also moves a marker key on
-//! the target. So the target always holds one moment, and says which. Each master of a Redis Cluster is a target of its own.
+//! The *feed* replays the shards' logs locally, and yields *moments*: states of the cluster in which every transaction is
+//! whole or absent. The first is copied. From then on, the difference between two moments is sent as one transaction, which
+//! also moves a marker key on the target. So the target always holds one moment, and says which. Each master of a Redis
+//! Cluster is a target of its own.
 //!
 //! | file | what it does |
 //! | --- | --- |

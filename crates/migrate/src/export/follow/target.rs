@@ -1,7 +1,12 @@
-//! Writes to one server of a following export's target: a Redis, a Quorate cluster, or a master of a Redis Cluster.
+//! Writes to one server of the *target* that `export --follow` keeps up to date: a Redis, a Quorate cluster, or a master
+//! of a Redis Cluster. The *marker* is a key there that names the export, and the *moment* (snapshot of the cluster) that
+//! the server holds.
 //!
 //! Every write is a transaction that watches the marker, checks it, and replaces it. So a transaction runs once however
 //! often it is retried, and an export stops as soon as its target is taken over, detached or emptied.
+//!
+//! A marker's *receipt* says where the outcome of its transaction can be found if the reply is lost. The *audit* looks
+//! for writes by other clients.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::rc::Rc;
@@ -37,7 +42,7 @@ pub(super) struct Target {
     retry_for: Duration,
     /// The stored marker, with the amendments that the next commit writes. `None` also once this export is fenced off.
     pub(super) marker: Option<Marker>,
-    /// Whether it differs from its moment, even if that could not be written to its marker.
+    /// Whether the server differs from its moment, even if that could not be written to its marker.
     is_damaged: bool,
     /// Redis's count of evicted keys at the last check.
     pub(super) evicted: Option<u64>,
@@ -109,6 +114,7 @@ impl Target {
         let Remote::Quorate(cluster) = &mut self.remote else {
             return Ok(Vec::new());
         };
+        // By its internal number, the sharded database is 0.
         let mut databases = vec![0];
         if is_swap_due {
             databases.extend(cluster.retry(dedicated_databases)?);

@@ -1,4 +1,5 @@
-//! `import --follow`: keeps the cluster equal to a running Redis, as its replica, until the cutover.
+//! `import --follow`: keeps the cluster equal to a running Redis, as its replica, until the *cutover*, at which clients
+//! move to the cluster. This process is the *follower*; the word does not mean a Raft follower here.
 //! `docs/adr/0057-following-redis.md` gives the reasons for the design.
 //!
 //! ```text
