@@ -1,6 +1,9 @@
 //! Validates and summarizes the records of a backup. Both writing and reading pass every record through here, to check
 //! that each slot is covered once (B1), each key is within its shard, and each collection is complete.
 //!
+//! A *record* holds a Redis key, or some elements of a large collection. A *deadline* is an expiry time. A `Moment` says
+//! which slots a shard had, and when it was read.
+//!
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
 use quorate_migrate::UserData;
@@ -39,7 +42,7 @@ pub(super) struct Contents {
     pub(super) has_field_deadlines: bool,
     /// Whether there is a document or a Bloom filter.
     pub(super) has_module_types: bool,
-    /// Whether the keys are those of a cluster with an unfinished following import.
+    /// Whether the keys are those of a cluster with an unfinished `import --follow`.
     pub(super) has_import: bool,
     /// Whether a key looks as it would during such an import.
     pub(super) hints_at_import: bool,

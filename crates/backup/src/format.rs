@@ -23,13 +23,13 @@ const ONLY_KEYS: u32 = 1;
 const WITH_USERS: u32 = 1;
 const WITH_FUNCTIONS: u32 = 2;
 const WITH_ORDERED: u32 = 4;
-/// The ordered keys include etcd's.
+/// The ordered keys (those of the key spaces beside Redis's) include etcd's.
 const WITH_ETCD: u32 = 8;
 /// The newest that this build reads.
 const VERSION: u32 = ONLY_KEYS + WITH_USERS + WITH_FUNCTIONS + WITH_ORDERED + WITH_ETCD;
 
-/// Added to the version in a file that has deadlines of fields, so that older builds refuse it at once. That is known only
-/// at the end, so checksums do not depend on it.
+/// Added to the version in a file that has expiry times (*deadlines*) of hash fields, so that older builds refuse it at
+/// once. That is known only at the end, so checksums do not depend on it.
 const FIELD_DEADLINES: u32 = 100;
 /// Added instead in a file that has documents or Bloom filters.
 const MODULE_TYPES: u32 = 200;

@@ -1,4 +1,4 @@
-//! The rate limit and the progress bar.
+//! The rate limit and the progress bar of a backup, a restore or a verification.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Opens and verifies a backup file, and iterates over its parts.
+//!
+//! A backup holds Redis's keys in *pages* of records, and the *ordered* key spaces (`raw`, `txn` and `etcd`) in
+//! *pieces*.
 
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Read, Seek as _, Write as _};
@@ -17,6 +20,7 @@ use crate::report::Report;
 /// # Errors
 /// If it is cut short or damaged.
 pub fn verify(input: impl Read, path: &Path) -> Result<Report, Failure> {
+    // The 0 is a start time for comparing keys by their remaining life, which only a full restore does.
     let mut reader = Reader::new(BufReader::new(input), 0).map_err(|error| about(path, error))?;
     let pace = Pace::new("verify", None);
     while reader.next().map_err(|error| about(path, error))? != Piece::End {
@@ -25,7 +29,7 @@ pub fn verify(input: impl Read, path: &Path) -> Result<Report, Failure> {
     Ok(reader.into_report())
 }
 
-/// What to restore of a verified backup.
+/// The filter that keeps the bookkeeping of imports and exports out of a restore of this verified backup.
 pub(crate) fn user_data_of(report: &Report, note: fn(&str)) -> UserData {
     let is_of_import = report.contents.has_import;
     if is_of_import {

@@ -1,4 +1,7 @@
 //! Makes an ordinary backup from an archive, so that a restore to a time has the options and checks of any restore.
+//!
+//! An *archive* is a continuous copy of the shards' Raft logs, with occasional snapshots. It is replayed into a
+//! temporary storage engine, whose keys are then written to a temporary backup file.
 
 use std::fs::{File, Permissions};
 use std::io::{self, BufWriter, Seek as _, Write};
@@ -42,7 +45,8 @@ pub struct Replayed {
     pub file: File,
     /// The time that it shows.
     pub time_ms: u64,
-    /// Whether the cluster was in single mode, if the archive knows.
+    /// Whether the cluster was in *single mode*, in which clients number the databases differently, if the archive
+    /// knows.
     pub was_single_mode: Option<bool>,
 }
 
@@ -155,6 +159,8 @@ fn write(
                 writer.ordered(out, &encoded(&piece))?;
             }
             Part::Shard(moment) => {
+                // The ordered key spaces come first, and end with their summary before the first shard of Redis's
+                // keys.
                 if let Some(tally) = tally.take() {
                     writer.ordered(out, &encoded(&tally.end()))?;
                 }

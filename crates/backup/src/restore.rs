@@ -1,4 +1,6 @@
-//! Restores a backup: each page becomes one entry in the log of its shard, under a session, so that it is written once.
+//! Restores a whole backup into an empty cluster, and reads the result back to compare it. Redis's keys come in *pages* of
+//! records. Each page becomes an entry in the log of its shard. It is sent under a *session* (a client id with sequence
+//! numbers), so that it is written once. *Ordered keys* are those of the other key spaces: `raw`, `txn` and `etcd`.
 //!
 //! Codes such as B2 name rules in `docs/internals/rules.md`.
 
@@ -352,6 +354,8 @@ async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
             other => return Err(unexpected(&other)),
         };
     }
+    // Databases from 1 on may have moved to dedicated shards, which have no hash slots. A snapshot (view) of the first
+    // shard lists them.
     let first = View::open(cluster, DATABASES_SLOT, None).await?;
     let dedicated = first.dedicated;
     first.close(cluster).await;

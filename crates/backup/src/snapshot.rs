@@ -1,5 +1,5 @@
-//! Spools a point-in-time snapshot to a temporary file for `export`. The export cannot read the views
-//! directly, because it could not retract what it has sent if one were lost.
+//! Spools a point-in-time snapshot to a temporary file for `export`. The export cannot read the *views* (the snapshots
+//! that the nodes keep open) directly: if one were lost, it could not retract what it has sent.
 
 use std::io::{self, Read as _, Seek as _, Write as _};
 
@@ -11,7 +11,8 @@ use super::pace::Pace;
 use super::walk::{Step, Timing, Walk};
 use super::{functions, ordered};
 
-/// Reads all databases into a file without a name. If the export `is_whole`, it names the keys that Redis cannot hold.
+/// Reads all databases into a file without a name. If the export `is_whole`, it warns of the key spaces that Redis
+/// cannot hold.
 ///
 /// # Errors
 /// If the cluster cannot be read at one moment, or TMPDIR is full.

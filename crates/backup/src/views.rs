@@ -1,4 +1,8 @@
 //! Views: consistent read-only snapshots of shards, which the nodes keep open while a backup reads them.
+//!
+//! This opens, reads and closes the views of Redis's shards, by `QUORATE BACKUP` commands. Views of all shards at
+//! one moment need the *coordinator*, which runs the cross-shard transactions. The *controller* is the Raft group
+//! that manages the cluster.
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;
@@ -11,6 +15,7 @@ use crate::cluster::unexpected;
 
 pub(super) struct View {
     pub(super) number: i64,
+    /// Which shard and slots the view has, and as of which log index and time.
     pub(super) moment: Moment,
     /// The databases that had moved from this shard to dedicated shards.
     pub(super) dedicated: UnsplittableSet,

@@ -1,8 +1,9 @@
-//! Reads all shards in slot order, each from one view, which is a snapshot that a node keeps open (B1).
+//! Reads Redis's keys for a backup, an export or the checks of a restore: all shards in slot order, each from one
+//! view, which is a snapshot that a node keeps open (B1).
 //!
-//! No map of the shards is needed, because each view reports its span. If a node fails, its views are lost, and all
-//! views that were opened together with them are read again. A database with a dedicated shard counts as part of the
-//! first shard.
+//! No map of the shards is needed, because each view reports its range of slots (*span*). If a node fails, its views
+//! are lost, and all views that were opened together with them are read again. A database from 1 on that has a shard
+//! of its own (a *dedicated* shard) counts as part of the first shard.
 //!
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
@@ -98,6 +99,7 @@ impl<'a> Walk<'a> {
                     .map_err(inconsistent)?;
                 return Ok(Some(Step::Shard(shard.moment.clone())));
             }
+            // The reply is a page, a simple string after the view's last page, or nil if a view is lost.
             match self.page().await? {
                 Reply::Bulk(page) => {
                     let page = Bytes::from(page);
@@ -135,6 +137,7 @@ impl<'a> Walk<'a> {
                     .all(|database| dedicated.contains(&database))
             });
             self.views = all.into();
+            // Dedicated shards are sorted last, but are read first, as part of the first shard.
             self.views.rotate_right(dedicated.len());
             return Ok(has_all);
         }

@@ -1,4 +1,6 @@
-//! The steps of QUORATE BACKUP ORDERED and RESTORE ORDERED.
+//! Sends the subcommands (*steps*) of `QUORATE BACKUP ORDERED` and `QUORATE RESTORE ORDERED`, and decodes their
+//! answers. They read and write the *ordered* key spaces that a cluster has beside Redis's: `raw` and `txn` for
+//! TiKV's clients, and `etcd`.
 
 use quorate_client::Command;
 use quorate_client::resp::Reply;

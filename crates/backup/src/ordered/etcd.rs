@@ -1,4 +1,9 @@
-//! The steps that back up and restore etcd's key spaces. Each is one shard, so one view has all of it as of one revision.
+//! Backs up and restores etcd's *key spaces*. A cluster can have several, each with a name and like an etcd of its own.
+//! Each is one shard, so one *view* (a snapshot that a node keeps open) has all of it as of one revision. A *step* is a
+//! subcommand of `QUORATE BACKUP ORDERED` or `QUORATE RESTORE ORDERED`.
+//!
+//! A restore calls `clear`, `load` for each page, and `open`. Restores of a key space are numbered, so that one notices
+//! if another has begun.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,6 +48,7 @@ pub(super) async fn key_spaces(cluster: &Cluster) -> Result<Vec<(Name, bool)>, F
         let step = |name| view_step(&start, name).arg(number.to_string());
         let mut seen = None;
         for page in 0u64.. {
+            // A simple string instead of a page ends the view.
             let piece = match cluster.ask(&step("PAGE").arg(page.to_string())).await? {
                 Reply::Bulk(piece) => OrderedPiece::decode(&piece.into()),
                 Reply::Simple(_) => break,

@@ -1,8 +1,9 @@
-//! Writes a backup's pairs into an ordered key space that clients are using.
+//! Writes a backup's key-value pairs into one of the key spaces of TiKV's clients, `raw` or `txn`, while clients are
+//! using it. The backup holds them in *pieces*.
 //!
-//! Unlike `load`, it leaves sessions and old snapshots alone, and expects to meet other writers. A key that is to be kept
-//! is never overwritten, even if a client creates it during the restore: `raw` uses compare-and-swap for that, and in
-//! `txn` such a write is a conflict.
+//! Unlike a full restore (`load`), it neither ends the clients' exactly-once sessions nor refuses reads at old
+//! timestamps, and it expects to meet other writers. A key that is to be kept is never overwritten, even if a client
+//! creates it during the restore: `raw` uses compare-and-swap for that, and in `txn` such a write is a conflict.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

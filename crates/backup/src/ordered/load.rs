@@ -1,4 +1,6 @@
-//! Restores ordered keys into a cluster. Each piece of `txn` is written as an ordinary two-phase transaction.
+//! Restores the *ordered* key spaces of a backup (`raw` and `txn` for TiKV's clients, and `etcd`) into a cluster that
+//! no client is using. The caller passes each *piece* of the backup to `prepare` and `load`, and then calls `finish`.
+//! Each piece of `txn` is written as an ordinary two-phase transaction.
 //!
 //! Codes such as B3 name rules in `docs/internals/rules.md`.
 
@@ -180,7 +182,8 @@ async fn on_all_keys(cluster: &Cluster, call: impl Fn(KeyRange) -> OrderedWrite)
     Ok(())
 }
 
-/// Makes the shards of `raw` forget all sessions (B2). `txn` needs no such step, because its calls are idempotent.
+/// Makes the shards of `raw` forget all exactly-once sessions, so that a retry of an old write cannot change the
+/// restored data (B2). `txn` needs no such step, because its calls are idempotent.
 async fn forget_sessions(cluster: &Cluster) -> Result<(), Failure> {
     let mut key = Vec::new();
     loop {

@@ -1,4 +1,6 @@
-//! The ordered key spaces in a backup.
+//! Backs up and restores the *ordered* key spaces that a cluster has beside Redis's: `raw` and `txn` for TiKV's
+//! clients, and `etcd`. A backup holds them as a sequence of *pieces*. They are read with subcommands (*steps*) of
+//! `QUORATE BACKUP ORDERED`, mostly from *views*: snapshots that the nodes keep open.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -100,6 +102,7 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    /// Checks and counts a piece, and gives it to the sink.
     fn pass(&mut self, piece: &OrderedPiece) -> Result<(), Failure> {
         self.tally.add(piece).map_err(inconsistent)?;
         let mut bytes = Vec::new();

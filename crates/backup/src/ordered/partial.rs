@@ -1,4 +1,4 @@
-//! Restores one ordered key space, or the keys in it that match, and leaves all other data alone.
+//! Restores one ordered key space (`raw`, `txn` or `etcd`), or the keys in it that match, and leaves all other data alone.
 //!
 //! The backup is read twice. The first pass verifies it and counts the chosen keys, and the second writes them, a piece
 //! at a time.

@@ -1,4 +1,7 @@
-//! Reads the shards of `raw` and `etcd` in the order of their keys, each from one view (B1).
+//! For a backup: reads the shards of the key spaces `raw` (TiKV's raw keys) and `etcd` in the order of their
+//! keys (B1). Each is read from one *view*, a snapshot that its node keeps open. If that is lost, the sink is
+//! told to discard the shard's data, and the shard is read again. A *step* is a subcommand of `QUORATE BACKUP
+//! ORDERED`.
 //!
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
@@ -100,6 +103,8 @@ async fn read_view(reading: &mut Reading<'_>, step: &dyn Fn(&str) -> Command) ->
             other => return Err(unexpected(&other)),
         };
         let piece = piece.map_err(|error| inconsistent(error.to_string()))?;
+        // The first page shows whether to skip this shard: it holds no key space, or one that is still being
+        // restored or imported.
         if let (0, OrderedPiece::EtcdPage(first)) = (page, &piece) {
             let (name, first) = etcd::decode_page(first).map_err(inconsistent)?;
             if first.revision == 0 {

@@ -1,5 +1,6 @@
-//! Validates and summarizes the ordered part of a backup. Both writing and reading pass every piece through here, to
-//! check that the shards leave no gap (B1), and that keys ascend and are within the size limits.
+//! Validates and summarizes the *ordered* part of a backup: the key spaces `raw`, `txn` and `etcd`, which are stored
+//! as a sequence of *pieces*. Both writing and reading pass every piece through here, to check that the shards leave
+//! no gap (B1), and that keys ascend and are within the size limits.
 //!
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
