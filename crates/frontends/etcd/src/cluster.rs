@@ -1,4 +1,4 @@
-//! What clients ask at their start and for health: members, status, alarms, versions and logins.
+//! What etcd's clients ask at their start and for health: members, status, alarms, versions and logins.
 
 use quorate_acl::Digest;
 use quorate_api::etcd::{Call, Destination};
@@ -29,6 +29,7 @@ async fn state(session: &Session) -> Result<State, Status> {
 }
 
 pub(crate) async fn members(session: &Session, _: Empty) -> Result<MemberListResponse, Status> {
+    // Without keys, this only checks that the client has some access to its key space.
     session.call(Call::MayRead(Vec::new())).await?;
     let scheme = if session.is_encrypted { "https" } else { "http" };
     let member = |(id, address)| {

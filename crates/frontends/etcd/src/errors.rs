@@ -1,6 +1,7 @@
 //! etcd's status codes and texts. Its clients recognize an error by both.
 //!
-//! This crate does not: a status on which it acts carries a typed cause, which is not sent.
+//! This crate itself never matches on texts. A status that it must recognize carries a typed cause, which is
+//! not sent. The *model* is the state machine that runs etcd's requests in the shard.
 
 use std::error::Error as StdError;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ fn cause_of<E: StdError + 'static>(status: &Status) -> Option<&E> {
     status.source()?.downcast_ref()
 }
 
-/// Only for a call with `hasleader`. Go's client ends a watch for good after it.
+/// Only for a call with the header `hasleader`, by which a client asks to fail if there is no leader. Go's
+/// client ends a watch for good after it.
 pub(crate) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }

@@ -1,4 +1,4 @@
-//! The requests and responses of a streaming call, whether it came by gRPC or as JSON.
+//! The requests and responses of a streaming call of an etcd client, whether it came by gRPC or as JSON.
 
 use prost::Message;
 use quorate_tikv::transport::{Inbox, Outbox, Reply, decode};

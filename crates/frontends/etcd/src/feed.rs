@@ -1,4 +1,5 @@
-//! A key space's recent events, and the cursors of its watches on this node. This is only bookkeeping: `subscription` does the reads.
+//! The *feed* of one etcd key space on this node: its recent events, and the cursors of its watches. One task *polls* the
+//! key space's shard for new events, and adds them here. This is only bookkeeping: `subscription` does the reads.
 //!
 //! A watch is either *caught up*, and has had all its events up to the feed's revision, or *behind*. A new event does not
 //! go into a queue of the watch. It only puts the watch behind, at that event's revision, and wakes its stream. The stream
@@ -28,7 +29,7 @@ pub(crate) type Waker = mpsc::UnboundedSender<u64>;
 
 #[derive(Default)]
 pub(crate) struct Feed {
-    /// Where the next poll begins; `None` while nothing polls.
+    /// The revision at which the next poll begins, and the position among its events; `None` while nothing polls.
     cursor: Option<(i64, u32)>,
     /// All events up to this revision have been seen.
     pub(crate) revision: watch::Sender<i64>,
@@ -46,7 +47,7 @@ pub(crate) struct Feed {
 }
 
 struct Watch {
-    /// Its keys, and its next event if it is behind. Otherwise it wants no event before that.
+    /// Its keys, and a revision and position. If it is behind, that is its next event. Otherwise it wants no earlier event.
     query: EventsQuery,
     is_behind: bool,
     /// The revision at its creation. Older events come from the shard, which knows what is compacted.
@@ -136,6 +137,8 @@ impl Feed {
             ..
         } = watch.query;
         let is_recent = self.recent_from <= from && watch.created_at < from;
+        // The shard must serve a watch that is in the middle of a revision, or whose next revision was polled but is not
+        // wholly among the recent events.
         if position > 0 || self.has_seen(from) && !(is_recent && from < end) {
             return Some(Backlog::Stored(watch.query.clone()));
         }
@@ -195,6 +198,7 @@ impl Feed {
         if self.watches.is_empty() {
             (self.cursor, self.recent, self.recent_bytes) = (None, VecDeque::new(), 0);
         }
+        // In etcd, the range from `\0` to `\0` is all keys.
         let ((revision, position), all) = (self.cursor?, Bytes::from_static(&[0]));
         Some(EventsQuery {
             key: all.clone(),

@@ -1,4 +1,4 @@
-//! The JSON gateway: the same methods as POST requests, by HTTP/1.1 or HTTP/2.
+//! etcd's JSON gateway: serves the methods of the gRPC API as POST requests, by HTTP/1.1 or HTTP/2.
 //!
 //! Requests are translated to protocol buffers and responses back, so the handlers know nothing of JSON. A stream sends a
 //! line for each response.

@@ -1,4 +1,4 @@
-//! Finds the watches that a key may concern.
+//! Finds the etcd watches that may concern a changed key, without looking at all of them.
 //!
 //! All keys of a range begin with what its two ends have in common. So each watch is filed under that prefix, and a key is
 //! looked up once for each length that the prefixes have. Nearly all watches are on one key or on one prefix, and then

@@ -1,8 +1,10 @@
-//! Translates between JSON and protocol buffers for the gateway, in bounded memory and without stalling other calls.
+//! Translates between JSON and protocol buffers for etcd's JSON gateway, in bounded memory and without stalling other
+//! calls.
 //!
-//! `prost-reflect` does the mapping. It builds a tree of the whole message, which takes many times its size, on a thread that
-//! other clients share. So it only gets short messages. A long response is cut at the borders of its fields, at any depth, and
-//! translated piece by piece from one [`Spool`] to another. Its fields then appear in the order in which they were encoded.
+//! `prost-reflect` does the mapping. It builds a tree of the whole message, which takes many times its size, on a thread
+//! that other clients share. So it only gets short messages. A long response is cut at the borders of its fields, at any
+//! depth, and translated piece by piece from one [`Spool`] to another. A spool is a buffer that overflows into a temporary
+//! file. Its fields then appear in the order in which they were encoded.
 
 use std::sync::{Arc, LazyLock};
 

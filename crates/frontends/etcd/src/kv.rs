@@ -1,4 +1,5 @@
-//! Puts, deletes, transactions and compaction. A put or a delete runs as a transaction with one operation.
+//! etcd's puts, deletes, transactions and compaction. A put or a delete runs as a transaction with one
+//! operation.
 
 use std::collections::BTreeSet;
 
@@ -42,6 +43,7 @@ pub(crate) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnRes
     } else if request.encoded_len() <= options.request_bytes_max {
         let mut attached = BTreeSet::new();
         add_leases(&request, &mut attached);
+        // Whoever attaches a key to a lease must be allowed to write the keys that it has already.
         for lease in attached {
             leases::check_keys(session, lease).await?;
         }
@@ -85,6 +87,8 @@ fn count_items(txn: &[u8], left: &mut usize) -> Option<()> {
     while let Some(txn) = txns.pop() {
         for (number, item) in fields(txn) {
             *left = left.checked_sub(1)?;
+            // Field 1 of a transaction has the comparisons. The others have operations, which may be
+            // transactions.
             let nested = fields(item).filter(|(inner, _)| number != 1 && *inner == NESTED);
             txns.extend(nested.map(|(_, nested)| nested));
         }

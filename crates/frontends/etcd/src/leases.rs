@@ -1,7 +1,8 @@
-//! Grants, renews, lists and revokes leases. The shard's leader keeps their time, so it answers all reads here.
+//! Grants, renews, lists and revokes etcd's leases. The shard's leader keeps their time, so it answers all reads here.
 //!
 //! The leader counts a TTL from the arrival of a grant or a renewal, and the client from the answer. So an answer that has
-//! taken longer than the lease's grace is obtained again, and if it is still late, it names a shorter TTL.
+//! taken longer than the lease's *grace* (the time by which it outlives its TTL) is obtained again, and if it is still
+//! late, it names a shorter TTL.
 
 use std::collections::VecDeque;
 use std::pin::pin;

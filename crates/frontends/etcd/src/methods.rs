@@ -31,6 +31,8 @@ pub(crate) enum Handler {
     Stream(Streaming),
 }
 
+// A row is: gRPC path, gateway path (empty if there is none), request, response, kind and handler. A `unary`
+// handler gets its request decoded, an `encoded` one gets the bytes, and a `stream` gets the call's streams.
 macro_rules! methods {
     ($($name:literal, $json_path:literal, $request:ident, $response:ident, $kind:ident $handler:path;)*) => {
         &[$(Method {
@@ -187,7 +189,8 @@ impl Method {
             session => session?,
         };
         session.check_leader().await?;
-        // A stream cannot be repeated if its key space turns out to have been replaced.
+        // A stream cannot be repeated if its key space turns out to have been deleted and created anew. So the key
+        // space is looked up first.
         if matches!(self.handler, Handler::Stream(_))
             && !session.is_leaderless()
             && let Err(status) = Box::pin(session.find_tenant(ReadFrom::Follower)).await

@@ -1,9 +1,9 @@
-//! Ranges of any size, in bounded memory. The shard answers a page at a time, and all pages are read at the revision of
-//! the first.
+//! Serves etcd's range reads of any size, in bounded memory. The shard answers a page at a time, and all pages are read
+//! at the revision of the first.
 //!
 //! etcd's responses count all keys of the range, however few they return. Kubernetes lists in pages, each of which would
-//! count the rest again. So the node remembers how many keys it has left for the request that it expects next. If other
-//! nodes have served some pages meanwhile, it counts only their keys.
+//! count the rest again. So the node remembers the count for the request that it expects next. If other nodes have
+//! served some pages meanwhile, it counts only the keys of those pages, and subtracts them.
 
 use quorate_api::ordered::ReadFrom;
 use quorate_model_etcd::messages::etcd::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};

@@ -1,4 +1,4 @@
-//! The services for locks and elections. They use the same keys as etcd's client library, so both kinds of clients can
+//! etcd's services for locks and elections. They use the same keys as etcd's client library, so both kinds of clients can
 //! compete for one lock.
 //!
 //! Each contender puts a key `NAME/LEASE`, with its lease. The oldest of these keys holds the lock, or leads. Every other

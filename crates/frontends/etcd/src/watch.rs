@@ -1,4 +1,4 @@
-//! A watch stream: creates and cancels watches, sends their events, and reports progress.
+//! A stream of etcd's Watch service: creates and cancels watches, sends their events, and reports progress.
 //!
 //! Its one task does all that in turn. So a report of progress, which promises that all earlier events were sent, cannot
 //! overtake any.
