@@ -1,4 +1,5 @@
-//! Memory limits for gRPC messages, per connection, per tenant and per node. They follow the memory that the node may use.
+//! Memory limits for gRPC messages, per connection, per *tenant* (the clients of one etcd key space) and per node. The
+//! limits are derived from the memory that the node may use.
 //!
 //! A message that exceeds a limit is refused, not queued. If it waited, its bytes would fill the connection's flow
 //! control window, and block the very messages whose memory it waits for.

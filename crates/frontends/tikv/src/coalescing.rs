@@ -1,4 +1,4 @@
-//! Sends a connection's responses together.
+//! Sends the responses of a gRPC connection together, in fewer writes.
 //!
 //! `h2` flushes its socket after each message of 256 bytes or more. That costs a system call and a packet for each response,
 //! at both ends. Here its flushes do nothing, and the socket is flushed once `h2` has no more to write.

@@ -1,7 +1,7 @@
-//! The calls that delete a range of keys. Each writes to the audit log when it begins and when it ends.
+//! TiKV's calls that delete a range of keys. Each writes to the audit log when it begins and when it ends.
 //!
-//! The workers audit the other administrative calls. But they see a range only as its many steps, each of which would
-//! get its own lines.
+//! Other administrative calls are audited by the worker threads that run them. But a range is deleted in many steps,
+//! and a worker sees only those, so each step would get its own lines.
 
 use bytes::Bytes;
 use quorate_proto::KeySpace;
@@ -26,6 +26,7 @@ pub(crate) async fn raw(session: &Session, request: pb::RawDeleteRangeRequest) -
 }
 
 pub(crate) async fn txn(session: &Session, request: pb::DeleteRangeRequest) -> Result<(), Error> {
+    // Such a call deletes nothing, so it is not audited.
     if request.notify_only {
         return txn::delete_range(session, request).await;
     }

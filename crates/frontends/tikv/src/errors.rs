@@ -1,4 +1,4 @@
-//! The errors of a call, and how each method's response reports them.
+//! The errors of a TiKV client's call, and how each method's response reports them.
 //!
 //! Clients take an error in a response as "not applied", and a gRPC status as "unknown". So an unknown outcome is always a
 //! status (O1).

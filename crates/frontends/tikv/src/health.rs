@@ -1,4 +1,5 @@
-//! gRPC's standard health service. Like `/servez`, whose answer it gives, it needs no login.
+//! gRPC's standard health service. It gives the same answer as the node's HTTP probe `/servez`, and likewise
+//! needs no login.
 
 use std::time::Duration;
 

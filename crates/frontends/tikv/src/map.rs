@@ -1,4 +1,5 @@
-//! The regions and stores as they are reported to clients.
+//! The node's *map*: the regions and stores as they are reported to TiKV's clients. A *region* is TiKV's word for a
+//! shard, a range of keys with its own Raft group. `history` remembers former regions.
 //!
 //! Any node can serve any region by forwarding. So if a region's leader is unknown, is down or has no gRPC address, the
 //! node reports itself as a stand-in leader. Clients then wait on it for the election, instead of using up their

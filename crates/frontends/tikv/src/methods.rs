@@ -1,5 +1,5 @@
-//! The table of gRPC methods, and routing by path. A handler that returns `()` gives the empty response, which means
-//! success.
+//! The table of TiKV's and TinyKV's gRPC methods, and routing by path. A handler that returns `()` gives the empty
+//! response, which means success.
 
 use bytes::Bytes;
 use quorate_api::ordered::Call;
@@ -35,6 +35,8 @@ pub(crate) struct Method {
     handler: fn(&Session, Bytes) -> Pending<'_, Result<Reply, Error>>,
 }
 
+// A row is: name, field number in `BatchCommands` (0 for none), how the response reports a refusal, and handler. In
+// `refused!` the last column is the reason for the client.
 macro_rules! methods {
     ($($name:ident, $number:literal, $refusals:ident, $handler:path;)*) => {
         &[$(Method {
@@ -259,7 +261,8 @@ impl Method {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
-        // A region error reveals part of the map, and no worker may have checked the caller's permissions yet.
+        // A region error reveals where regions are, and it may have come before any permission check. `Locate(None)`
+        // makes one.
         if matches!(error, Error::Region(_))
             && let Err(failed) = session.node.call(Call::Locate(None)).await
         {

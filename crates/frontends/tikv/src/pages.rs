@@ -1,4 +1,5 @@
-//! Reads any number of ranges and keys, one page at a time, so that a call needs memory for one page only.
+//! For TiKV's scans and batch gets: reads any number of ranges and keys, one page at a time, so that a call needs
+//! memory for one page only.
 //!
 //! Pages that are read at one timestamp form a snapshot. Raw keys have no versions, and each page shows a moment of its
 //! own. So a raw scan or batch get that fits one answer of a shard (32 MiB) is read as a single page.
@@ -16,7 +17,8 @@ use crate::errors::Error;
 use crate::scope::{SHORT_BYTES_MAX, Scope};
 use crate::status::unexpected_answer;
 
-/// The usual size of a page. With its encoding it still counts as a short answer, which needs no permit.
+/// The usual size of a page. With its encoding it still counts as a short answer, which need not wait for one of the
+/// node's permits for long answers.
 const PAGE_BYTES: u32 = SHORT_BYTES_MAX / 2;
 /// The most keys that a page at a timestamp looks up, since a shard serves nothing else meanwhile.
 const PAGE_KEYS_MAX: usize = 1024;

@@ -1,4 +1,5 @@
-//! Chooses the node that a client is told is PD's leader, and to which it then sends all its requests for timestamps.
+//! Chooses the node that is named to a TiKV client as the leader of the placement driver (PD). The client then sends all
+//! its requests for timestamps there.
 //!
 //! Any node can play that part, and normally names itself. But applications usually share one list of addresses, and the
 //! Go client goes on to ask the first of all members. So a node that already serves many clients names the others in turn.

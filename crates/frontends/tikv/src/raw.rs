@@ -1,4 +1,7 @@
 //! TiKV's raw calls, apart from those that answer with many pairs, which are in `scan`.
+//!
+//! Raw keys have no versions and no transactions. A `Scope` checks the region (shard) that a call names, and
+//! runs the call's reads and writes.
 
 use bytes::Bytes;
 use quorate_proto::KeySpace::Raw;

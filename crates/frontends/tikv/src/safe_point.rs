@@ -1,8 +1,9 @@
-//! The schedulers' calls on the safe point of garbage collection.
+//! The calls of TiKV's placement driver (PD) and TinyKV's scheduler on the *safe point*: the timestamp below which MVCC
+//! garbage collection may remove old versions.
 //!
 //! PD has two: no transaction may read below its *txn safe point*, and versions are removed below its *GC safe point*,
 //! which a client raises after it has resolved the older locks. Quorate's collector resolves those locks itself, so one
-//! safe point stands for both. PD's service safe points and GC barriers are both holds on it.
+//! safe point stands for both. PD's service safe points and GC barriers are both *holds*, which keep it from rising.
 
 use bytes::Bytes;
 use quorate_api::ordered::Call;

@@ -1,7 +1,7 @@
-//! The reads that answer with many pairs or locks: scans and batch gets, raw and transactional.
+//! TiKV's reads that answer with many pairs or locks: scans and batch gets, raw and transactional.
 //!
-//! A scan fills its limit, reaches the end of its scope, or fails. It never stops early, because clients take a short
-//! response for the end of the region.
+//! A scan fills its limit, reaches the end of its *scope* (the keys of the region that the call names), or fails. It
+//! never stops early, because clients take a short response for the end of the region.
 
 use bytes::Bytes;
 use quorate_proto::KeySpace::{Raw, Txn};

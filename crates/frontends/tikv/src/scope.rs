@@ -1,8 +1,9 @@
-//! The scope of a call: the keys of the region that it names, or all keys. Reads and writes go through it.
+//! The *scope* of a TiKV client's call: the keys of the *region* (shard) that it names, or all keys if it names none.
+//! Reads and writes go through it. `region` checks the region, and `divide` cuts up writes with too many keys.
 //!
-//! The region is checked against the node's map. If it has been split since, the shard refuses a call with keys on both
-//! sides, and a call on a range continues in the new region. Either way the client gets what it expects from the region
-//! that it knows.
+//! The region is checked against the node's *map*, its list of regions. If it has been split since, the shard refuses a
+//! call with keys on both sides, and a call on a range continues in the new region. Either way the client gets what it
+//! expects from the region that it knows.
 
 mod divide;
 mod region;
@@ -29,7 +30,8 @@ use crate::messages::kvrpcpb::{Context, IsolationLevel, KvPair};
 use crate::session::Session;
 use crate::status::unexpected_answer;
 
-/// A call with a longer answer waits for a permit, and is then repeated without the limit.
+/// A call is first made with this limit on its answer. If that is too low, it waits for one of the few *permits* for
+/// long answers, which bound their memory, and is repeated without the limit.
 pub(crate) const SHORT_BYTES_MAX: u32 = 256 << 10;
 /// How long a raw scan waits for the node's map to catch up with the client's, and how often it looks.
 const MAP_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! Measures the duration and result of each call, for the metrics and the slow log.
+//! Measures the duration and result of each gRPC call, for the metrics and the slow log.
 
 use std::time::Instant;
 

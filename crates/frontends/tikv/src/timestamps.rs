@@ -1,5 +1,6 @@
-//! The timestamp oracle (PD's `Tso` stream). Requests that arrive together share one round trip to the controller.
-//! Later ones do not wait for it: a stream has several rounds under way, and answers them in order.
+//! The timestamp oracle: the `Tso` stream of TiKV's placement driver (PD). Timestamps come from the *controller*, the
+//! Raft group that manages the cluster. Requests that arrive together share one round trip to it (a *round*). Later ones
+//! do not wait for that: a stream has several rounds under way, and answers them in order.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -21,6 +22,7 @@ use crate::scheduler::{check_cluster, header};
 use crate::session::{Pending, Session};
 use crate::timer::{Ending, Timer};
 
+/// The most timestamps that one request may ask for.
 const COUNT_MAX: u32 = TIMESTAMPS_MAX / 4;
 /// A round trip takes no more requests once it has this many timestamps.
 const ROUND_MAX: u32 = 1024;
@@ -34,7 +36,7 @@ const PER_MILLISECOND: u64 = 1 << TIMESTAMP_COUNT_BITS;
 /// Requests of a stream that share a round trip.
 struct Round<'a> {
     counts: Vec<u32>,
-    /// Yields the first of `2 * total - 1` timestamps.
+    /// Yields the first of `2 * total - 1` timestamps, where `total` is the sum of `counts`. See `within_a_millisecond`.
     first: Pending<'a, Result<u64, Status>>,
     /// What `first` has yielded.
     outcome: Option<Result<u64, Status>>,

@@ -1,4 +1,5 @@
-//! The calls in which TinyKV differs from TiKV.
+//! The calls in which TinyKV, PingCAP's teaching version of TiKV, differs from TiKV. Each is translated, and
+//! served by the code for TiKV's call.
 
 use tonic::Status;
 
@@ -40,6 +41,7 @@ pub(crate) async fn prewrite(
         lock_ttl: request.lock_ttl,
         ..Default::default()
     };
+    // `false`: TinyKV has no one-phase commit, so the transaction cannot have committed already.
     txn::prewrite_keys(session, request, false).await
 }
 
@@ -86,7 +88,7 @@ pub(crate) async fn check_status(
     })
 }
 
-/// As in TiKV, but a region without a leader gets an empty peer instead of a stand-in.
+/// As in TiKV, but a region without a leader gets an empty peer instead of this node as a stand-in leader.
 pub(crate) async fn scan_regions(
     session: &Session,
     request: pdpb::ScanRegionsRequest,

@@ -1,4 +1,7 @@
 //! TiKV's transactional calls: MVCC reads and the steps of Percolator's two-phase commit.
+//!
+//! A `Scope` checks the region (shard) that a call names, and runs the call's reads and writes. The shard enforces the
+//! protocol; this file translates requests and answers.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
-//! Checks each request against the table of fields, before it is decoded.
+//! Checks each request of a TiKV client before it is decoded. `table` has a *verdict* on every protobuf field, which
+//! says how Quorate treats it.
 //!
 //! A protobuf decoder skips the fields that it does not know, and our proto files declare only some of upstream's. So
-//! without this check, a request that asks for something else than we do would be answered with success.
+//! without this check, a request that asks for something that Quorate does not do would be answered with success.
 //!
 //! A field that is not in the table comes from a newer client. Most new fields are hints, so the request is served, but
 //! the node counts the field and names it in its log.

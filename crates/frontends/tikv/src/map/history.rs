@@ -1,4 +1,6 @@
-//! The key ranges that raw regions had at earlier versions.
+//! Remembers the key ranges that *raw regions* (the shards of TiKV's raw keys) had at earlier versions. A split or a
+//! merge raises a region's version. A *route* is a region's id, version and range, and the `Map` is the node's current
+//! list of regions.
 //!
 //! Some clients scan by their first routes for ever, and must be served exactly the ranges that those had (ADR 34). After
 //! a merge, the current regions do not show what they were.

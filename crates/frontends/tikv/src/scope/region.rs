@@ -1,4 +1,6 @@
-//! Checks the region that a call names against the node's map, and finds the keys that the client takes it to have.
+//! Checks the *region* (shard) that a TiKV client's call names against the node's list of regions (its *map*), and finds
+//! the keys that the client believes the region to have. The client's *route* is the region's id, leader and version,
+//! which splits and merges raise.
 //!
 //! Most calls are served only with a current route, and otherwise get the region error that corrects it. Scans are also
 //! served with a stale one, as far as that loses and repeats no row (ADR 34).
@@ -34,6 +36,7 @@ pub(super) fn keys(
     stale: Stale,
 ) -> Result<KeyRange, Error> {
     let region_id = context.region_id;
+    // The call names no region, and may use all keys.
     if region_id == 0 {
         return Ok(KeyRange::default());
     }
