@@ -131,7 +131,7 @@ pub struct Writer {
     /// The first needed piece, as the latest run of pruning was told.
     pruned_to: Option<u64>,
     pruning: JoinSet<()>,
-    /// Set if the archive only serves a following export.
+    /// Set if the archive only serves an `export --follow`, which reads the pieces as they come.
     pub(crate) consumer: Option<Arc<Consumer>>,
 }
 
