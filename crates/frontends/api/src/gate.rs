@@ -2,7 +2,8 @@
 //!
 //! Every request first passes [`Access::admission`], which checks that the node's users are current. It then needs a
 //! login from [`Access::log_in`], [`Access::log_in_by_certificate`] or [`Access::log_in_without_password`], and finally
-//! passes the permission check, [`authorize`]. A request on ordered keys also passes [`Access::authorize_reach`].
+//! passes the permission check, [`authorize`]. A request on *ordered keys* (those of TiKV's and etcd's clients) also
+//! passes [`Access::authorize_reach`].
 //!
 //! Codes such as U1 name rules in `docs/internals/rules.md`.
 
@@ -154,6 +155,7 @@ impl Access {
     pub fn authorize_reach(&self, user: &User, reach: Reach, cluster_version: u16) -> Result<(), Forbidden> {
         let needs_grants = cluster_version >= Feature::Grants.since();
         let is_granted = reach.spaces.iter().any(|space| user.is_granted(*space));
+        // Until the cluster's version has grants, a user that was given none at all may use every key space.
         if !is_granted && (needs_grants || !user.lacks_grants()) {
             let names = Vec::from_iter(reach.spaces.iter().map(|space| space.name()));
             return Err(Forbidden {
