@@ -33,7 +33,7 @@ const HEADER: u32 = 1;
 const LEASES: u32 = 2;
 /// The most renewals of a stream that are under way.
 const RENEWALS_MAX: usize = 64;
-/// A renewal delays the later ones of its stream by less than their grace.
+/// After this long, the later renewals of a stream may pass a slow one. It is less than their grace.
 const PASSED_AFTER: Duration = Duration::from_millis(GRACE_MS * 4 / 5);
 
 fn call_on(id: i64) -> LeaseCall {
@@ -171,6 +171,7 @@ async fn renew(session: &Session, id: i64) -> Result<Renewal, Status> {
     let mut status: LeaseStatus = session
         .read(Read::KeepAlive(call_on(id)), ReadFrom::Leader)
         .await?;
+    // A renewal usually needs no log entry. But if the stored lease records that some of its TTL has passed, it does.
     if status.has_checkpoint {
         status = session.write(Write::Renew(call_on(id))).await?;
     }

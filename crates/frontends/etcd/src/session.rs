@@ -1,6 +1,9 @@
 //! The context of one call of an etcd client: its login, and its *tenant* (the one of the cluster's etcd key spaces that its
 //! user has). Handlers read and write through it. It chooses the replica for a read, and repeats calls during a short
 //! outage, as etcd's clients expect.
+//!
+//! A read from `ReadFrom::Follower` is linearizable, though the local replica may serve it. One from `ReadFrom::Stale`
+//! needs no leader, and may be out of date.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -172,7 +175,8 @@ impl Session {
             }
             Err(status) if !errors::is(&status, Error::UnknownKeySpace) => Err(status),
             _ => {
-                // Without an id no write gets as far as the log, which may be a neighbor's by now.
+                // The key space is gone, so its id is forgotten. Without an id no write gets as far as the shard's log,
+                // which may belong to a neighboring key space by now.
                 if from != ReadFrom::Stale {
                     self.server.learn(&name, None);
                 }

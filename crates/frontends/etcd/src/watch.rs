@@ -2,6 +2,8 @@
 //!
 //! Its one task does all that in turn. So a report of progress, which promises that all earlier events were sent, cannot
 //! overtake any.
+//!
+//! The `Subscription` finds the watches' events, and a `Spool` buffers a response that may be too large for memory.
 
 use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;
