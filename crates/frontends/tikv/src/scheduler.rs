@@ -1,4 +1,7 @@
 //! The calls of TiKV's placement driver (PD) and TinyKV's scheduler. Every node can serve as the PD leader.
+//!
+//! They tell clients where the stores and the *regions* (shards) are. Most answers come from the node's own `Map` of
+//! those. The *controller* is the Raft group that manages the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
