@@ -1,7 +1,8 @@
 //! The peer addresses of the other stores, kept in the data directory.
 //!
 //! An address given with `--bootstrap` takes precedence, because this node may reach a peer under another name than the
-//! peer reports. All other addresses come from the controller, or from the stores themselves when they connect.
+//! peer reports. All other addresses come from the *controller* (the Raft group that manages the cluster), or from the
+//! stores themselves when they connect.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! Detects nodes whose settings differ where all nodes must agree.
 //!
-//! Peers announce these settings in the connection handshake (ADR 15). A difference that affects correctness or leases
-//! is a fault; any other difference is a warning.
+//! Peers announce these settings in the connection handshake (ADR 15). A difference that affects correctness or leader
+//! leases is a *fault*, which is logged as an error; any other difference is a warning.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ pub(crate) struct AnnouncedSettings(pub(crate) String);
 
 impl AnnouncedSettings {
     /// The settings that this node announces. `redis_mode` is left out while the node does not know how its cluster
-    /// numbers the databases.
+    /// numbers the databases. Only `single` mode numbers them differently, so the other modes count as equal.
     pub(crate) fn of(settings: &ServerConfig, knows_numbering: bool) -> Self {
         let switch = |is_on| if is_on { "on" } else { "off" };
         let numbering = match settings.redis_mode {

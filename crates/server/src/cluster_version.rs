@@ -1,9 +1,10 @@
-//! Decides in which cluster version a store starts.
+//! Decides in which *cluster version* a store starts. That number says which formats and messages all nodes may use; it is
+//! raised once all of them run a release that supports it.
 //!
-//! This release serves only beside the previous one, from [`CLUSTER_VERSION_MIN`] on. A store of an older release is raised to
-//! that version when it opens, which is safe without the other stores: the transport refuses peers that have an older version in force, and each side needs a
-//! majority. But a rolling upgrade would then stall halfway. So the node asks its peers first, and does not start beside one
-//! that has an older version in force (G4).
+//! This release needs at least [`CLUSTER_VERSION_MIN`], the newest version of the previous release. A store of an older
+//! release is raised to that version when it opens, which is safe without the other stores: the transport refuses peers
+//! that have an older version in force, and each side needs a majority. But a rolling upgrade would then stall halfway. So
+//! the node asks its peers first, and does not start beside one that has an older version in force (G4).
 //!
 //! A new store takes the version of its peers, and a new cluster begins with the newest.
 //!

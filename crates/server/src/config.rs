@@ -4,6 +4,10 @@
 //! defaults. clap merges the first two into one [`ConfigLayer`], and the file is read into another.
 //! [`ServerConfig::load`] overlays them, fills in the defaults and validates the values. Nothing is opened or bound
 //! here.
+//!
+//! `declare` has the macro for the declarations, `values` and `forms` the types of values and their TOML syntax, and
+//! `file` reads the file. `resolve` and `security` combine settings that depend on each other, `ignored` warns of those
+//! without effect, `store` makes the store's options, and `page` tests the manual.
 
 use std::hash::Hasher as _;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! Reads an ordered key in the form in which the list of shards prints it, for `ctl split` and `/v1/split`.
+//! Parses a key of an ordered key space (TiKV's `raw` or `txn`) in the form in which the list of shards
+//! prints it, for `ctl split` and `/v1/split`.
 
 /// The bytes of a key that is written with the escapes `\xff`, `\t`, `\r`, `\n`, `\'`, `\"` and `\\`.
 ///

@@ -1,7 +1,9 @@
-//! Explains why a placement change was refused, such as "there is no group 3".
+//! Explains to an operator why a *placement change* was refused, such as "there is no group 3". The *controller*,
+//! which manages the cluster, assigns shards to *groups* of stores. A *config* is a numbered version of that
+//! assignment.
 //!
-//! The controller's refusals name no groups or stores, because they are stored as session answers. This module
-//! reconstructs the details from the controller's config and list of stores.
+//! The controller's refusals name no groups or stores, because they are stored, to answer a repeated request. This
+//! module reconstructs the details from the controller's config and list of stores.
 
 use serde_json::{Map, Value};
 

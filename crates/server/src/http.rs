@@ -1,7 +1,11 @@
 //! The HTTP endpoint: the status page, health checks, metrics, and the admin API under `/v1` (`docs/http.md`).
 //!
-//! It runs on its own thread with a single-threaded runtime, so a slow or hostile HTTP client cannot delay a reactor.
-//! It reads the node's status from [`Shared`], and makes typed calls ([`crate::calls`]) for everything else.
+//! It runs on its own thread with a single-threaded runtime, so a slow or hostile HTTP client cannot delay a
+//! *reactor* (a worker's event loop). It reads the node's status from [`Shared`], and makes typed calls
+//! ([`crate::calls`]) for everything else.
+//!
+//! `listener` accepts connections, `routes` has the table of paths, and `node` makes the calls. The handlers are in
+//! `api` (lists), `changes`, `etcd`, `health` (the cluster's), `reports` (this node's status) and `page`.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! Runs the store's background jobs: reads and applies that take long or wait for the disk.
 //!
 //! Each [`JobKind`] has its own thread pool, which all workers share. All but short jobs run at a lower priority than the
-//! reactors.
+//! *reactors* (the workers' event loops).
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 

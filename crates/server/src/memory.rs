@@ -19,8 +19,8 @@ use crate::platform;
 /// The memory that is assumed if the system does not report it.
 const BYTES_ASSUMED: u64 = 2 << 30;
 
-/// A node with less memory is small. What its work takes beyond the account is as much as on a large one, so its fixed parts
-/// must leave more free.
+/// A node with less memory is small. The memory that no account covers is as large there as on any node, so the fixed parts
+/// must leave a larger share free.
 const SMALL_BELOW: u64 = 1 << 30;
 
 /// The memory that the node may use: the machine's, or what its container or service is allowed if that is less.

@@ -1,6 +1,9 @@
 //! Turns an empty directory into a store: by bootstrapping a cluster with others, by joining one, or as a single-store
 //! cluster.
 //!
+//! A *founder* is one of a cluster's first stores. An *incarnation* is a random number that tells this directory from any
+//! earlier one with the same store id. The *numbering* of the databases depends on whether `redis_mode` is `single`.
+//!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use std::io;

@@ -1,4 +1,5 @@
-//! A thread pool for work that would block a reactor: the store's jobs, Lua scripts and password hashes.
+//! A thread pool for work that would block a *reactor* (a worker's event loop): the store's jobs, Lua scripts and
+//! password hashes.
 //!
 //! Each kind of work has a [`Pool`] of its own, so that one kind cannot starve another. Threads are started on demand.
 //! A task's result goes to the [`Inbox`] of the reactor that submitted it.

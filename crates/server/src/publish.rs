@@ -1,7 +1,7 @@
 //! Gathers the node's status for [`crate::status`].
 //!
-//! Each worker periodically builds a report of its shards and counters and sends it to the first worker, which adds
-//! them up and publishes the result.
+//! Each worker (one of the node's event loops) periodically builds a report of its shards and counters and sends it to the
+//! first worker, which adds them up and publishes the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,11 +29,12 @@ use crate::zones::Dependents;
 /// so reporting never takes more than a hundredth of a core.
 const EVERY_US: u64 = 250_000;
 const EVERY_US_PER_REPLICA: u64 = 100;
-/// What each hibernating replica adds to the interval, and the cap on the sum. Applies while no replica wakes and no
-/// route changes.
+/// What each hibernating replica (an idle one that gets no ticks) adds to the interval, and the cap on the sum. Applies
+/// while no replica wakes and no route changes.
 const EVERY_US_PER_HIBERNATING: u64 = 150;
 const HIBERNATING_US_MAX: u64 = 1_500_000;
-/// How long a starting node that knows all leaders waits for its cluster's coordinator, so that the first cross-shard command need not.
+/// How long a starting node that knows all leaders stays unready while it waits for the *coordinator*, which runs commands
+/// over several shards. The first such command then need not wait.
 const COORDINATOR_WAIT_US: u64 = 2_000_000;
 
 /// Builds a worker's reports. On the first worker it also publishes the node's status.

@@ -15,7 +15,8 @@ use crate::data_dir::DataDirError;
 
 const FILE: &str = "SETTINGS";
 
-/// How a node numbers the databases (which number selects the sharded one) if it is given no `redis_mode`.
+/// How a node numbers the databases (whether 0 or, in `single` mode, 15 selects the sharded one) if it is given no
+/// `redis_mode`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Inherited {

@@ -1,4 +1,5 @@
-//! Starts a node: opens or formats its directory, then runs its workers until the node is to stop.
+//! Starts a node: opens or formats its directory, then runs its *workers* (event loops, each with some of the shards and a
+//! Raft log of its own) until the node is to stop.
 //!
 //! Codes such as P2 name rules in `docs/internals/rules.md`.
 
@@ -224,6 +225,7 @@ pub fn run_and_notify(
     let dir = DataDir::open(&config.data)?;
     let locked_us = clock::mono_us();
     let found = dir.identity()?;
+    // Another process has changed the directory between the checks and the lock.
     if found != expected {
         return Err(DataDirError::InUse { path: config.data }.into());
     }

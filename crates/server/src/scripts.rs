@@ -2,9 +2,10 @@
 //!
 //! The store hands out a *round*: a snapshot of one shard, and a batch of its writes that contains scripts. A thread runs
 //! the round in its own interpreter and returns the scripts' effects, which the leader then replicates. This module
-//! enforces the limits on a script's time and memory, and claims that memory from the node's account. The coordinator of
-//! cross-shard transactions runs its passes as rounds too. Read-only scripts come one by one, and have threads of their own, so
-//! that no write waits for their threads.
+//! enforces the limits on a script's time and memory, and claims that memory from the node's *account*, its budget of
+//! working memory. The coordinator of cross-shard transactions also hands out rounds, which execute its transactions on the
+//! rows that it has fetched. Read-only scripts come one by one, and have threads of their own, so that no write waits for
+//! their threads.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;

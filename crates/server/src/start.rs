@@ -1,5 +1,6 @@
-//! Assembles a node whose directory is open: binds its ports, starts the helper threads, and builds and runs the
-//! workers.
+//! Assembles a node whose directory is open: binds its ports, starts the helper threads, and builds and runs the *workers*.
+//! Each is an event loop with some of the shards and a Raft log of its own. The first also has the listening ports and the
+//! connections to the peers.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -80,7 +81,9 @@ impl Node {
         let is_open = is_upgrading && users.default_user().is_open() && !config.reset_default_user;
         exposure::check(config, is_open)?;
         exposure::check_grants(config, &stores, &users)?;
-        // That check demands a hold while grants are missing, even where there is no way back.
+        // `hold_upgrades` keeps the cluster version, so that the previous release can run again. But `check_grants` also
+        // demands it while users lack grants for key spaces, and then it does not show that the operator expects a way
+        // back.
         let expects_way_back = config.hold_upgrades && exposure::missing_grants(&stores, &users).is_none();
         cluster_version::raise(config, &mut engine, expects_way_back)?;
         drop(engine);

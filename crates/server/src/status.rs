@@ -1,8 +1,8 @@
 //! The node's status and counters, and its readiness checks.
 //!
-//! Reactors count in plain integers, and the first one periodically publishes a [`NodeStatus`] through
-//! [`Shared::publish`]. The HTTP thread reads the newest one. So counting needs no atomics, and a scrape delays a
-//! reactor by at most a pointer swap under a mutex.
+//! The *reactors* (the workers' event loops) count in plain integers, and the first one periodically publishes a
+//! [`NodeStatus`] through [`Shared::publish`]. The HTTP thread reads the newest one. So counting needs no atomics, and
+//! a scrape delays a reactor by at most a pointer swap under a mutex.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 

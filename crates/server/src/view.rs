@@ -1,4 +1,5 @@
-//! Maintains the `NodeView`: what client sessions know of the node, such as routes, stores and statistics.
+//! Maintains the `NodeView`: what the Redis connections of one worker (event loop) know of the node and the cluster,
+//! such as routes, stores and statistics. A *route* is a shard's range, stores and leader.
 //!
 //! Routes are updated at the end of every event-loop turn in which they changed, so that MOVED and CLUSTER SLOTS are as
 //! current as possible. Statistics are updated once per tick.

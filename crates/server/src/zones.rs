@@ -1,4 +1,5 @@
-//! Counts the shards that the loss of each zone would stop. Only the controller's leader knows enough for that.
+//! Counts the shards that the loss of each *zone* (a label of stores that may fail together) would stop. Only
+//! the leader of the *controller*, the Raft group that manages the cluster, knows enough for that.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,13 @@
 //! All settings of a node. See [`settings!`] for the syntax. The doc comments are help texts, and the test in `page.rs`
 //! copies them into `docs/reference/configuration.md`.
+//!
+//! ```text
+//! key      parsed as       used as   default   range
+//! tick_ms: Milliseconds    as u32    = 50,     in 5..=1000;
+//! ```
+//!
+//! This declares `--tick-ms`, `QUORATE_TICK_MS`, the key in the file, and `config.tick_ms`. A text after `=>` describes a
+//! default or a bound for the help. Without `as`, `resolve.rs` interprets the value, and default and range are only texts.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -3,6 +3,8 @@
 //! The node cannot announce that it stops, because a client would take the message for the reply to its next command.
 //! But a closed connection makes the client go elsewhere, and most clients check for that before they reuse a
 //! connection. So each connection is closed silently, right after the reply to its last command.
+//!
+//! `at` is a connection's index in the table, and its *session* is its protocol state.
 
 use super::{Connection, Connections};
 

@@ -1,5 +1,8 @@
 //! The server's part in keeping client connections within `clients_bytes_max`.
 //!
+//! A *session* is a connection's protocol state, and `at` is the connection's index in the table. Sessions wait in two
+//! queues: `tickets` for memory for replies, and `commands` for room to read a large command.
+//!
 //! Sessions slow down, wait and refuse commands by themselves as their shared [budget](quorate_resp::ClientMemory) fills.
 //! This module wakes those whose wait is over, and closes connections where nothing else helps: if clients that read
 //! nothing keep others waiting, or if memory that could not be reserved, such as that of messages, exceeds the budget.

@@ -1,4 +1,5 @@
-//! Keeps the history of the raw regions in the data directory, so that stale routes are served after a restart (ADR 34).
+//! Saves the former key ranges of the *raw regions* (the shards of TiKV's raw keys) in the data directory. Some of TiKV's
+//! clients go on scanning by the ranges that they first learned, and must be served by those after a restart too (ADR 34).
 //!
 //! The file `REGIONS` has the result of [`Map::encode_history`], and then its CRC-32C in little-endian order. Nothing else
 //! depends on it, so a node that cannot read or write it logs that and goes on.

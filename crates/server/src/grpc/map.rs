@@ -1,4 +1,5 @@
-//! Publishes the current regions (ordered shards) and store addresses to the gRPC threads. Runs on the first worker.
+//! Publishes the `Map` to the gRPC threads: the current *regions* (the shards of TiKV's and etcd's keys) and the
+//! stores' gRPC addresses. Runs on the first of the node's workers (event loops).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! Finds out whether there are too few stores for the wanted replicas, now or after a command.
+//! Finds out whether there are too few stores for the wanted replicas, now or after an operator's command. The health
+//! report and the warnings of `ctl` use this.
+//!
+//! The *controller* (shard 0) manages the cluster. Its *config* assigns each shard to a *group* of stores, which is not a
+//! Raft group, and the shard's replicas stay on those stores. A `Row` is one record of the controller's lists.
 
 use std::collections::{BTreeMap, BTreeSet};
 

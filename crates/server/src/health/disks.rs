@@ -1,4 +1,5 @@
-//! Describes disks that are slow or hang.
+//! For the cluster's health report and `ctl`: describes disks that are slow or hang. A `Row` is one store's record
+//! in a list.
 //!
 //! Stores report these figures to each other, so they come from the list of the node that is asked, and not from the
 //! controller.

@@ -1,4 +1,5 @@
-//! The cluster's health as lines of text and as JSON.
+//! Formats the cluster's health as lines of text for `ctl status`, and as JSON for its `--json` and
+//! `/v1/health`. A `Row` is one record of the list of stores or shards.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Ids, counts and durations, as parts of a sentence.
+//! Formats ids, counts and durations for the sentences of the health report and of `ctl`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Finds the shards that lack a leader or replicas.
+//! For the cluster's health report and `ctl`: finds the shards that lack a leader or replicas. A `Row` is one record of
+//! a list of shards or stores. *Absent* stores are down or removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Reads the rows in which nodes and the controller list stores and shards.
+//! Reads the rows (JSON objects) in which nodes and the controller list stores and shards, for the health report and `ctl`.
+//! The *controller* is the Raft group that manages the cluster.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
-//! The rules that say whether all is well, and what to do if not.
+//! The *verdict* on a cluster's health, which `ctl status`, `/v1/health` and the metrics show. Each rule here looks at
+//! the merged state of the cluster, and may add a *finding*: a level, and a sentence that says what is wrong and what
+//! to do.
 
 use std::collections::{BTreeMap, BTreeSet};
 

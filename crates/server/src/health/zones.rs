@@ -1,4 +1,6 @@
-//! Warns of zones whose loss would cost shards their majority, and suggests a remedy.
+//! For the cluster's health report: warns of zones whose loss would cost shards their majority, and suggests
+//! a remedy. A *zone* is a label of stores that may fail together. Shard 0 is the *controller*, which manages
+//! the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 

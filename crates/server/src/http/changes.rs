@@ -1,4 +1,7 @@
 //! `POST /v1/…`: requests that change the cluster.
+//!
+//! A *group* is a set of stores to which shards are assigned, not a Raft group, and a *placement* change alters the
+//! groups or that assignment. `Node` makes the requests, with the HTTP client's permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Lists and changes etcd's key spaces.
+//! The HTTP handlers that list, create, change and delete etcd's *key spaces*. A cluster can have several,
+//! each with a name and a shard, and each like an etcd of its own.
 
 use axum::extract::Extension;
 use axum::http::StatusCode;

@@ -1,4 +1,7 @@
 //! Fetches the facts for the verdict on the cluster's health, for `/v1/health` and the metrics.
+//!
+//! They come from the *controller* (shard 0, which manages the cluster), from this node's status, and from a *survey*,
+//! which asks every node for a report on itself.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -64,7 +67,7 @@ async fn ask(shared: &Shared, node: &Node) -> Result<ClusterHealth, ApiError> {
         Err(error) if error.status == StatusCode::FORBIDDEN => return Err(error),
         lists => lists.ok(),
     };
-    // Without a controller, that has taken a whole timeout.
+    // Without a controller, that has taken a whole timeout, so the status is read again.
     let status = shared.status().unwrap_or(status);
     let lists = Lists {
         controller,

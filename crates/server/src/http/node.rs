@@ -1,4 +1,7 @@
 //! Calls the node on behalf of an HTTP client, and turns outcomes into status codes and JSON.
+//!
+//! A *typed call* passes a request to a worker thread, which checks the client's permissions and runs it; see
+//! `calls.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Health checks, `/status`, `/overview` and `/metrics`. They read the last published status, and never wait for a
-//! reactor or another node.
+//! worker's event loop or another node.
 
 use quorate_proto::OnDemand;
 use std::sync::Arc;

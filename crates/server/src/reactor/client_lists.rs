@@ -1,8 +1,8 @@
 //! Scatter-gather over all nodes, for CLIENT LIST, KILL, UNBLOCK and PAUSE, MONITOR, FUNCTION STATS, and surveys (hot
 //! keys, slow commands, health, whether a node may stop).
 //!
-//! The first worker sends a numbered question to each node and collects the answers until a deadline. Within a node,
-//! the question passes from worker to worker.
+//! A node has several *workers* (event loops). The first one sends a numbered question to each node and collects the
+//! answers until a deadline. Within a node, the question passes from worker to worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +18,7 @@ use super::Reactor;
 use crate::calls;
 use crate::run::RunError;
 
+/// How many client ids each store has; see `first_client_id`.
 const IDS_PER_STORE: u64 = 1_000_000_000_000;
 
 /// The size limit for one node's client list, and for all partial results that wait for other nodes.

@@ -1,5 +1,5 @@
-//! The reactor's interface to the disks: starts log writes and engine flushes, reports their completion to the store,
-//! monitors free space, and logs changes of the disk's health.
+//! The part of a worker's event loop (the reactor) that drives the disks: starts log writes and engine flushes,
+//! reports their completion to the store, monitors free space, and logs changes of the disk's health.
 //!
 //! Codes such as H1 name rules in `docs/internals/rules.md`.
 

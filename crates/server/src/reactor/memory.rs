@@ -1,5 +1,6 @@
-//! A worker's part in the node's [`Account`] of memory: it reports what its store holds, and tells its store and its
-//! connections when the node is short of memory.
+//! A worker's part in the node's [`Account`], the shared budget of working memory. The worker's event loop reports how much
+//! its store holds, and tells the store and the client connections when the node is short of memory, so that they hold work
+//! back.
 
 use std::sync::Arc;
 

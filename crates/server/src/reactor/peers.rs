@@ -1,5 +1,9 @@
-//! The reactor's side of the peer connections: hands incoming messages to the store, sends outgoing ones, and tracks
-//! the peers' addresses.
+//! The part of a worker's event loop (the reactor) that handles the connections to other nodes: hands incoming messages to
+//! the store, sends outgoing ones, and tracks the peers' addresses.
+//!
+//! A *circuit* is a connection that a third node relays. A *worker link* is a worker's own connection to a peer. A peer's
+//! *incarnation* is a random number of its data directory. It is recorded (*bound*) at the first contact, so that a store
+//! that has lost its data is recognized.
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 

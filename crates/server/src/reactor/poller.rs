@@ -1,4 +1,4 @@
-//! The reactor's poll for socket events, and its timers.
+//! The poll for socket events in a worker's event loop (the reactor), and its timers.
 //!
 //! Codes such as L1 name rules in `docs/internals/rules.md`.
 

@@ -1,5 +1,7 @@
-//! Compares this node's settings with those that its peers announce, and inherits their numbering of databases (see
-//! `redis_mode`). Runs on the first worker.
+//! Compares this node's settings with those that its peers announce. Runs on the first worker's event loop.
+//!
+//! A new node also inherits the peers' *numbering* of databases. With `redis_mode = single` clients select the
+//! sharded database as 15 instead of 0, so all nodes must agree on that.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Handles events of the worker links: each worker's own connections to the other nodes (K3).
+//! Passes the messages that have arrived on this worker's *worker links* to its store, and handles broken links. A node
+//! has several workers (event loops), and each has its own connection to every other node (K3).
 //!
 //! Codes such as K3 name rules in `docs/internals/rules.md`.
 

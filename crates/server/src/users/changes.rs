@@ -1,4 +1,5 @@
-//! This worker's table of users, and changes to it that are on their way to the controller.
+//! This worker's table of ACL users, and changes to it that are on their way to the *controller*: the Raft group that
+//! manages the cluster, and replicates the users.
 //!
 //! Changes use optimistic concurrency. The node applies a change to its own table and proposes the result under the
 //! next change number. If another node has taken that number, the change is applied again to that node's table.
@@ -59,6 +60,7 @@ impl Changes {
                 rules.hash(|_, _| hash);
                 rules
             };
+            // `>` adds a password. Its text is left out, because `rules` fills in the hash.
             let change = Change::Setting(rules("on resetpass >"));
             let reset = config
                 .reset_default_user
@@ -178,6 +180,7 @@ impl Changes {
         let Some((request, change, table, found)) = self.under_way.take() else {
             return;
         };
+        // Another node has taken this change number.
         if *outcome == ClientOutcome::Done(Answer::Nil) {
             self.taken = change;
             if now_us < request.deadline_us || request.id.is_some() {
