@@ -1,4 +1,9 @@
-//! `ctl`: shows and changes which stores hold which shard.
+//! `ctl`: shows and changes which stores hold which shard. Most subcommands send `QUORATE` commands to a node, which
+//! passes them to the *controller*, the Raft group that manages the cluster.
+//!
+//! Each submodule has one subcommand or a few related ones. The exceptions are shared: `rows` sends requests and reads
+//! their replies, `table` formats, `wait` shows progress, `store_name` parses a store's id or address, `shortage`
+//! warns of too few replicas, and `losses` reports what a recovery loses.
 
 use clap::{Args, Subcommand};
 use quorate_request::KeySpace;

@@ -1,5 +1,6 @@
 //! The common part of the commands that use the client library: connecting, and mapping errors to messages and exit
-//! codes. The commands on keys are in `read`, `write` and `raw`.
+//! codes. The commands on keys are in `read`, `write` and `raw`. `target` has the flags that name the cluster, and
+//! `numbering` converts database numbers.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;

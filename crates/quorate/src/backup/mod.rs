@@ -1,4 +1,6 @@
 //! The flags of `backup`, `backup verify` and `restore`, and what they print. The work is done by `quorate_backup`.
+//!
+//! `partial` has the flags that restore only some keys, and `time` parses the time to restore.
 
 mod partial;
 mod time;

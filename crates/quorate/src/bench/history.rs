@@ -1,5 +1,6 @@
-//! Records a history for `bench --history`. All clients share a few keys, and use commands whose answers reveal much
-//! about earlier ones.
+//! Records a *history* for `bench --history`: each operation with its times and its answer, which `quorate check`
+//! tests for linearizability. All clients share a few keys, and use commands whose answers reveal much about earlier
+//! ones.
 
 use std::io;
 use std::path::Path;

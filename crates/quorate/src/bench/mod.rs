@@ -1,5 +1,8 @@
 //! `bench`: puts load on Quorate, or on any server that speaks Redis's protocol. Each client waits for its answers
 //! before it sends more.
+//!
+//! `plan` has what the threads share, `worker` is one thread and `conn` one connection. `types` makes the commands,
+//! `stats` counts, `report` prints, and `history` records operations for a check of linearizability.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;

@@ -116,7 +116,8 @@ pub(super) struct Plan {
     pub(super) seed: u64,
     /// Whether writes are sent with ONCE, which makes them exactly-once.
     pub(super) once: bool,
-    /// If a history is recorded: a tag in the keys, which must not exist before.
+    /// If a history is recorded: a tag in the keys' names, which makes them new. A history is checked from empty
+    /// keys.
     pub(super) history: Option<u32>,
     /// The zero of the history's times.
     pub(super) epoch: Instant,
@@ -136,6 +137,8 @@ impl Plan {
     /// The key of one of the places.
     pub(super) fn key(&self, place: u64) -> [u8; KEY_BYTES] {
         let key = place % self.keys;
+        // A key is a prefix of 4 bytes and a number. For a history it is `h`, the tag in hexadecimal, `-` and a
+        // number.
         match self.history {
             None => numbered(self.key_type.first_key(), 4, key),
             Some(tag) => {

@@ -39,6 +39,7 @@ pub(super) fn json(plan: &Plan, stats: &Stats, elapsed: Duration) -> String {
 
 /// The report as text.
 pub(super) fn text(plan: &Plan, stats: &Stats, elapsed: Duration) -> String {
+    // With `--history` the values do not have the size `value_size`, so it is left out.
     let mut out = format!(
         "{} operations in {:.2} s: {} reads ({} of absent keys), {} writes{}\n\
          {} clients, pipeline {}, {} keys, {}\n\n\

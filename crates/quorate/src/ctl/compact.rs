@@ -1,4 +1,5 @@
-//! `ctl compact`: asks one store for a full compaction of its state engine.
+//! `ctl compact`: asks one store for a full compaction of its state engine (the LSM tree with the applied
+//! data).
 
 use serde_json::json;
 

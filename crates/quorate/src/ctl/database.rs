@@ -1,4 +1,8 @@
 //! `ctl database`: which shard stores each database, how many keys it has, and under which number clients select it.
+//!
+//! Database 0 is *sharded* by slot. Each other one is *colocated* in the shard of slot 0, until it gets its *own*
+//! shard. These are the cluster's own numbers. On a node in `single` mode, clients select database 1 as 0, and so
+//! on, and 0 as 15.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The report of what a recovery loses, for `ctl recover` and `debug recover`.
+//! The report of what a *recovery* loses, for `ctl recover` and `debug recover`. A recovery forces a shard that has
+//! lost its majority for good to continue with one surviving replica.
 //!
 //! The surviving replicas know only a lower bound of the loss (docs/adr/0006). So the report never claims that nothing
 //! is lost, and never gives an upper bound.

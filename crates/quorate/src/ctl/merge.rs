@@ -1,4 +1,7 @@
 //! `ctl merge`: merges two neighboring shards, and waits until the new one is listed.
+//!
+//! The merge is carried out by the *controller*, the Raft group that manages the cluster. A *map* is its list of
+//! shards.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,8 @@
 //! `ctl config`, `join`, `leave`, `move`, `group` and `rebalance`: which group holds which shard.
+//!
+//! A *group* is a set of stores to which shards are assigned, not a Raft group. A *config* is a numbered
+//! version of the groups and that assignment. The *controller*, which manages the cluster, keeps the configs
+//! and moves the shards accordingly.
 
 use clap::{Args, Subcommand};
 use quorate_server::explain::{Listed, explain};

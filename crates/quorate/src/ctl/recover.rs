@@ -1,4 +1,7 @@
 //! `ctl recover`: forces shards that have permanently lost their majority to continue with a surviving replica.
+//!
+//! It first asks the *controller* (the Raft group that manages the cluster) for a *plan*, with a row for each such
+//! shard. With `--yes` it sends back the *token* of each row that is to be carried out.
 
 use std::collections::BTreeSet;
 

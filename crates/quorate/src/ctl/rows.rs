@@ -1,4 +1,8 @@
 //! Sends `QUORATE` subcommands for `ctl`, and reads the rows of their replies.
+//!
+//! A `Row` is one record of a list, such as a store or a shard. Lists come from the *controller* (the Raft
+//! group that manages the cluster) or from the asked node's own knowledge. A *config* is a numbered version
+//! of the shards' assignment to stores.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +19,8 @@ pub(super) fn row_of(rows: &[Row], shard: u64) -> Option<&Row> {
     rows.iter().find(|row| row.number("shard") == Some(shard))
 }
 
-/// Subtracts the shards without keys from the counts `shards` and `leads` of these stores.
+/// Subtracts the shards without keys (the controller's, and those that coordinate transactions) from the
+/// counts `shards` and `leads` of these stores.
 pub(super) fn uncount_keyless(stores: &mut [Row], shards: &[Row]) {
     for shard in shards.iter().filter(|shard| keyless_name(shard).is_some()) {
         for store in &mut *stores {

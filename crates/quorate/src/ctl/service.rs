@@ -1,4 +1,5 @@
-//! `ctl drain`, `undrain` and `remove`: whether stores may hold shards.
+//! `ctl drain`, `undrain` and `remove`: set a store's *service* state, which says whether it may hold shards. It
+//! is `active`, `draining` (its replicas move away) or `removed` (for good).
 
 use clap::Args;
 use quorate_proto::CommandError;

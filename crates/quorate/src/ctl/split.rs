@@ -1,4 +1,7 @@
 //! `ctl split`: splits a shard, and waits until the new one is listed.
+//!
+//! The list (*map*) comes from the controller, which manages the cluster and learns of a split from the stores'
+//! heartbeats.
 
 use quorate_request::KeySpace;
 use serde_json::json;
@@ -19,6 +22,8 @@ pub(super) fn by_id(target: &Target, shard: u64, slot: Option<u16>, json: bool) 
     let mut words = vec!["SPLIT".to_owned(), shard.to_string()];
     words.extend(slot.map(|slot| slot.to_string()));
     request(target, &words)?;
+    // The old shard keeps the lower part. Once the map shows the split, the new shard begins where the old one now
+    // ends.
     let new = await_shard(target, |map| {
         let kept = row_of(map, shard)?;
         if version(map) <= before || range(kept) == range_before || unknown_slots(map) > 0 {

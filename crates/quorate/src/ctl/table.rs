@@ -1,4 +1,4 @@
-//! Tables, sizes, times and lists of ids, as people read them.
+//! Formats tables, sizes, times and lists of ids for the output of `ctl` and other commands.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,9 @@
 //! `ctl finish-upgrade`, and what a node's `INFO` says about its release and the cluster version.
 //!
+//! The *cluster version* says which formats and messages all nodes may use. While an upgrade is *held*, it stays as it
+//! was, so that nodes can be rolled back. Finishing the upgrade raises it. The *controller* is the Raft group that
+//! manages the cluster.
+//!
 //! Only the controller's leader can finish an upgrade, and no node forwards the request. So it goes to every store, which
 //! also makes those without a replica of the controller learn of the switch at once.
 

@@ -1,4 +1,4 @@
-//! Waits for the cluster, and shows on a terminal how far it is.
+//! Lets a `ctl` command wait for a change in the cluster, and shows its progress on a terminal.
 
 use std::io::IsTerminal as _;
 use std::time::{Duration, Instant};

@@ -1,4 +1,7 @@
 //! `debug archive`: prints an archive's checkpoints, or the records of one of its pieces.
+//!
+//! An archive is a sequence of numbered objects (*pieces*) with the shards' snapshots (*bases*) and log
+//! entries. A *checkpoint* marks pieces that have a base of every shard, where a restore can begin.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! Describes membership changes and controller commands in the log as text.
+//! For `quorate debug`: describes two kinds of Raft log entries as text. These are membership changes, and the
+//! commands of the *controller*, the Raft group that manages the cluster.
 
 use quorate_proto::{ControlCommand, CopyReport, PlacementCommand, Service, StoreRecord, decode_membership};
 use quorate_raft::{ConfChange, ConfChangeKind};

@@ -1,4 +1,7 @@
 //! `debug`: inspects the data directory of a node that is not running.
+//!
+//! `text` and `control` format the output, `recover` forces shards to continue with one replica, and
+//! `archive` inspects an archive instead of a data directory.
 
 mod archive;
 mod control;

@@ -1,4 +1,5 @@
-//! Formats what `debug` prints.
+//! Formats what `quorate debug` prints of a stopped node's data directory: the state of its shards, and their
+//! log entries.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Creates the groups of a new development cluster. At first all its stores are in group 1.
+//! Creates the groups of a new development cluster (`quorate dev`). A *group* is a set of stores to which shards are
+//! assigned, not a Raft group, and the *config* lists that assignment. At first all stores are in group 1.
 
 use std::time::Duration;
 

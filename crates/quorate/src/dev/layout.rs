@@ -1,4 +1,7 @@
 //! The layout of a development cluster: which nodes it has, and their roles and groups.
+//!
+//! A node has the role *controller* (it may hold the shard that manages the cluster), *store* (it may hold data), or
+//! both. A *group* is a set of stores to which shards are assigned, not a Raft group.
 
 use clap::Args;
 use serde::{Deserialize, Serialize};

@@ -3,6 +3,9 @@
 //! Each node is a process of its own (`serve` of the same executable), so that you can kill one and see what happens.
 //! `dev` starts the nodes, prints their addresses, and stops them when it ends. A small file beside the data has what
 //! the next `dev` in the same directory needs: the bootstrap token, the number of shards and the layout.
+//!
+//! `layout` says which nodes there are, `node` runs one, `probe` asks whether it is ready, `groups` assigns the stores to
+//! groups, and `saved` is that file.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

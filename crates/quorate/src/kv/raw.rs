@@ -1,4 +1,4 @@
-//! `raw`: ordered keys without transactions.
+//! `raw`: reads and writes the keys of TiKV's raw API, which are sorted and have no transactions.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;

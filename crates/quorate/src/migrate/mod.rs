@@ -1,4 +1,7 @@
 //! The flags of `import`, `export` and `compare`, and what they print. The work is done by `quorate_migrate`.
+//!
+//! Each command has its module. `redis` and `etcd` have the flags for the other server, `screen` shows
+//! progress, and `report` the result.
 
 pub mod compare;
 mod etcd;

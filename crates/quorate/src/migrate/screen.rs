@@ -1,4 +1,5 @@
-//! The progress bar, and the lines above it.
+//! The progress bar of an import, export or restore, and the warnings and left-out items that are printed
+//! above it.
 
 use std::io::IsTerminal as _;
 use std::sync::atomic::{AtomicU64, Ordering};

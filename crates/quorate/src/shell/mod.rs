@@ -1,4 +1,6 @@
 //! `shell`: any Redis command, typed at a prompt, read from a pipe, or given as arguments.
+//!
+//! `session` is the connection, `prompt` the line editor, and `help` has the help, hints and completions.
 
 use std::ffi::OsString;
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
