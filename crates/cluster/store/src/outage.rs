@@ -1,4 +1,5 @@
-//! Decides how long requests wait while their shard has no reachable leader.
+//! Decides how long requests wait while their shard has no reachable leader. At each tick `Shards::outage_tick` renews
+//! a replica's `Outage`, and the code that times requests out asks `ends_wait_of`.
 //!
 //! A shard without a majority cannot elect a leader. Clients give up after a few seconds, usually without learning what
 //! happened to their write. It is more useful to fail the request shortly before that, with what is known. If a
@@ -18,13 +19,14 @@ pub struct Outage {
     since_us: u64,
     /// Whether a majority is reachable, so that an election can succeed.
     has_majority: bool,
-    /// When a member was last seen to get ready for the election.
+    /// When a member's disk was last busy with writes that the election waits for, or 0. Set by `follow`.
     progress_us: u64,
 }
 
 impl Outage {
     /// Starts or continues an outage. Its clock restarts when a majority becomes reachable again, to leave time for an
-    /// election.
+    /// election. `progress_us` is not carried over, because the replica has its own record, which the caller passes to
+    /// `follow`.
     pub(crate) fn update(before: Option<Self>, has_majority: bool, now_us: u64) -> Self {
         let is_back = |before: &Self| has_majority && !before.has_majority;
         Self {
@@ -36,7 +38,9 @@ impl Outage {
         }
     }
 
-    /// An election is not late while a member's disk is busy with what must precede its vote.
+    /// Restarts the outage's clock at `progress_us`: the last time that a member's disk was busy with what it must
+    /// store before it can vote, namely its log or the first state of a new replica. That delay does not count against
+    /// the election. Without a majority it is ignored, since no election could succeed.
     pub(crate) fn follow(self, progress_us: u64) -> Self {
         if !self.has_majority {
             return self;
@@ -48,7 +52,7 @@ impl Outage {
         }
     }
 
-    /// When a member was last seen to get ready for the election, or 0.
+    /// When a member's disk was last busy with writes that the election waits for, or 0.
     pub fn progress_us(&self) -> u64 {
         self.progress_us
     }
@@ -58,6 +62,7 @@ impl Outage {
     pub(crate) fn elsewhere(has_majority: bool, options: &StoreOptions, now_us: u64) -> Self {
         let began_now = Self::update(None, has_majority, now_us);
         Self {
+            // Backdated by one full wait, so that in `ends_wait_of` only the request's own waiting time decides.
             since_us: now_us.saturating_sub(began_now.wait_us_max(options)),
             ..began_now
         }
@@ -81,7 +86,9 @@ impl Outage {
         let wait_us_max = self.wait_us_max(options);
         let lasted_us = now_us.saturating_sub(self.since_us);
         let waited_us = now_us.saturating_sub(came_us);
-        // A request that was already waiting for something else when the outage began gets a little more time.
+        // Once the outage has lasted for two full waits, even a new request fails. Before that, each gets its full
+        // wait. One that has spent it on something else before the outage began still gives the outage a quarter of a
+        // wait to end.
         lasted_us >= 2 * wait_us_max || waited_us >= wait_us_max && lasted_us >= wait_us_max / 4
     }
 }

@@ -4,6 +4,8 @@
 //!
 //! The log has one implementation, on top of a small file system trait ([`disk::Disk`]), so that the simulator can run
 //! it on a disk that loses and tears writes. The engine is a trait with a real implementation and an in-memory model.
+//!
+//! `claims` lets a background job, such as a long read of the engine, wait until its node has memory for it.
 
 pub mod claims;
 pub mod disk;
