@@ -1,4 +1,10 @@
-//! Counters of what happened in a run. Tests use them to make sure that the seeds still reach the interesting cases.
+//! Counters of what happened in a simulated run. Tests use them to make sure that the seeds still reach the
+//! interesting cases.
+//!
+//! A *key group* is a few keys with one hash tag. A *gathered pipeline* is several commands of a connection that
+//! travel as one request. The *fast path* skips routing if the shard's leader is on the client's own thread. A
+//! *config* is a version of the assignment of shards to groups of stores. An *archiver* copies the Raft logs, in
+//! *rounds*, for point-in-time restores. A check is *unjudged* if its search ran out of steps or memory.
 
 /// Declares a struct of counters that can be summed over runs.
 macro_rules! counts {

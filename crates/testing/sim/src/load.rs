@@ -1,4 +1,8 @@
-//! Connects the key-value workload to the event loop: schedules each client's next request and delivers the answers.
+//! Connects the simulator's key-value workload to its event loop: schedules each client's next request and delivers
+//! the answers.
+//!
+//! Clients send random requests until the faults end (`is_healing`). In the *liveness phase* after that, only *final
+//! tasks* are sent: reads and writes that are retried until they succeed.
 
 use quorate_store::{ClientOutcome, ClientRequest, RequestId};
 
@@ -30,6 +34,7 @@ impl Load {
         if cluster.sim.is_healing {
             return;
         }
+        // Some runs have periods in which the regular clients are silent, so that shards become idle.
         if let Asker::Client(_) = asker
             && let Some(left_us) = cluster.sim.plan.idle_left_us(cluster.sim.now_us)
         {

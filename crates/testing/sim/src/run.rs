@@ -1,4 +1,6 @@
-//! Runs one seed through the safety and liveness phases, and reports the result.
+//! Simulates one seed, and reports the result. The seed and a *profile* (a named set of faults and workloads) decide
+//! the run's parameters, its `Plan`. Faults are injected in the *safety phase*. In the *liveness phase* they stop, and
+//! the cluster must recover.
 
 use std::fmt;
 
@@ -62,7 +64,8 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Identifies a failure for shrinking: the property, and for an assertion also its source location.
+    /// Identifies a failure, so that the search for a smaller failing run can tell whether it has met the same one: the
+    /// property, and for an assertion also its source location.
     pub(crate) fn signature(&self) -> (&'static str, &str) {
         let place = if self.violation.property == ASSERTION {
             self.violation.detail.lines().next().unwrap_or_default()
@@ -176,6 +179,7 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<Option<Recovery>, Viola
     let mut lengths = 1;
     let operations = |world: &World| world.outcomes().done_or_unknown();
     while operations(world) < plan.operations_min && world.now_us() < plan.fault_us * LONGEST {
+        // The clients have done too little. Make the network milder with each extension of the phase.
         if world.now_us() >= plan.fault_us * lengths {
             lengths += 1;
             world.cluster.network.ease();

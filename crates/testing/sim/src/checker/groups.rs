@@ -1,9 +1,10 @@
-//! Checks commands on key groups (keys with a common hash tag) against the linearizability checker's model of Redis.
+//! Checks the simulated clients' commands on key groups (keys with a common hash tag) against the linearizability checker's
+//! model of Redis. `Recorder` feeds it during a run, and calls `check` at the end.
 //!
-//! Every write carries a unique seed, so the Raft logs show exactly which writes ran, and in which order. That order
-//! must agree with the clients' real-time order, and the model must produce every reply in it. The search only has to
-//! place the reads and the moments at which keys expire. Writes with an unknown outcome therefore cost nothing, and a
-//! group can be used for a whole run.
+//! Every write carries a unique seed for its random choices, so the Raft logs show exactly which writes ran, and in which
+//! order. That order must agree with the clients' real-time order, and the model must produce every reply in it. The search
+//! only has to place the reads and the moments at which keys expire. Writes with an unknown outcome therefore cost nothing,
+//! and a group can be used for a whole run.
 
 use std::collections::BTreeMap;
 
@@ -112,6 +113,7 @@ impl Groups {
             return;
         };
         let group = (operation.key.clone(), *database);
+        // WATCH reaches the shard as this internal command. Its answer is the key's *mark*, which the later EXEC carries.
         if let (ClientOutcome::Done(told), Some([name, key])) =
             (outcome, run.commands.first().map(Vec::as_slice))
             && name == Internal::Fingerprint.name()
@@ -262,8 +264,8 @@ impl CheckedRun {
     }
 }
 
-/// Whether the logged commands are the ones sent. The marks of watched keys are not compared, because the leader
-/// replaces them with its verdicts.
+/// Whether the logged commands are the ones sent. The marks of watched keys are not compared, because the leader replaces
+/// each with a hash of the key's value, or with a sign that the key has changed.
 fn is_as_sent(logged: &Run, sent: &Run) -> bool {
     let watched = |run: &Run| Vec::from_iter(run.watched.iter().map(|(key, _)| key.clone()));
     has_same_commands(logged, sent)

@@ -1,5 +1,6 @@
-//! Records the clients' requests and answers as a history, which the linearizability checker checks at the end of the
-//! run.
+//! Records the simulated clients' requests and answers as a history, which the linearizability checker checks at the
+//! end of the run. Commands on *key groups* (keys with one hash tag) go to `Groups` instead. The `Witness` records
+//! what the shards apply, which shortens the checker's search.
 //!
 //! Times are in nanoseconds: the virtual microsecond, plus a counter that orders the events within it. Keys that were
 //! changed by a command which the model does not cover are left out.
@@ -73,7 +74,8 @@ impl Recorder {
             return;
         }
         let is_read = matches!(body, ForwardBody::Read(_));
-        // Requests to shard 0 are left out, because it is flushed now and then.
+        // Only requests to shard 0 (the controller's) have no slot. They are left out, because the workload flushes
+        // that shard now and then.
         if !matches!(target, Target::Slot(_)) || (is_read && self.stale_reads) {
             return;
         }
@@ -113,12 +115,14 @@ impl Recorder {
         self.witness.led(at, shard, applied);
     }
 
-    /// Records that a session replaced the seed which identifies a client's write.
+    /// A write is found in the log by its random seed. Records that the server has replaced the client's seed with
+    /// its own.
     pub(crate) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
         self.witness.seed_replaced(sent, drawn);
     }
 
-    /// Records the writes of the gathered pipeline with this tag.
+    /// Records the writes of the *gathered pipeline* with this tag: commands that the server sends to their shard as
+    /// one request.
     pub(crate) fn gathered(&mut self, tag: Bytes, steps: Vec<Option<Op>>) {
         self.witness.gathered(tag, steps);
     }

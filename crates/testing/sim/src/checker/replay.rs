@@ -1,4 +1,9 @@
-//! Replays the shards' logs on one engine, to find out which writes ran and what they answered.
+//! Replays the shards' logs on one engine, to find out which writes ran and what they answered, also where no client got
+//! the answer. `witness` calls it at the end of a simulation, with all entries in the order in which they were first
+//! applied.
+//!
+//! A *space* is a prefix of keys in the engine. A shard's *session table* stores the answers of exactly-once writes, so
+//! that a retry does not run again. A *generation* is the number under which a large value's rows are stored.
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 
@@ -20,17 +25,19 @@ pub(super) struct State {
     last_space: Space,
 }
 
+/// The space of all shards' Redis keys.
 const KEYS: Space = Space(1);
 
 struct Shard {
+    /// The space of its session table, its counter of generations, and its databases other than 0.
     sessions: Space,
     totals: SessionTotals,
-    /// The shard's time (T1).
+    /// The shard's time: the highest timestamp of its entries (T1).
     stamp_ms: u64,
-    /// The shard's span, as far as splits have narrowed it.
+    /// The shard's range of slots, as far as splits have narrowed it.
     span: Span,
     epoch: Epoch,
-    /// The merge for which the shard is frozen (F1).
+    /// The merge for which the shard is *frozen*, so that it applies no writes (F1).
     frozen: Option<Merge>,
     /// Which of the databases 1 to 15 it has, if it has slot 0.
     databases: UnsplittableSet,
@@ -172,7 +179,8 @@ impl State {
         Ok(Some(answer))
     }
 
-    /// Applies a step of a merge.
+    /// Applies a step of a merge. `Freeze` stops a shard, `Rollback` lets it go on, and `Commit`, in the left shard's log,
+    /// creates the merged shard. A step that does not fit the shard's state is ignored.
     fn merge(&mut self, id: ShardId, step: &MergeStep) -> Result<(), EngineError> {
         let open = self.shards[&id]
             .frozen

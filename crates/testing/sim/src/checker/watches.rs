@@ -1,5 +1,6 @@
 //! Checks the guarantee of WATCH: a transaction only runs if no write changed a watched key in between, even if the old
-//! value was restored. Whether a write changed a key is inferred from its commands and replies.
+//! value was restored. Whether a write changed a key is inferred from its commands and replies. `groups` uses this when
+//! it replays a simulated run's writes.
 
 use bytes::Bytes;
 
@@ -12,6 +13,7 @@ pub(super) const UNCHANGED: &str = "a transaction runs only if no watched key wa
 pub(super) struct Watch {
     pub(super) database: u8,
     pub(super) key: Bytes,
+    /// The number that the shard returned for the WATCH. The transaction carries it, which tells whose WATCH it is.
     pub(super) mark: u128,
     pub(super) answered_ns: u64,
     /// Reads of the key that began after the WATCH was answered, with their replies. If the transaction runs, they must

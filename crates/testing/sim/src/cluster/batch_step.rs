@@ -1,5 +1,6 @@
-//! Recognizes the steps of a cross-shard batch (two-phase commit) in messages and log entries, so that faults and
-//! scripted tests can target them.
+//! Recognizes the steps of a cross-shard batch in messages and log entries, so that the simulator's faults and
+//! scripted tests can target them. A *batch* is the transactions that one *coordinator* node commits together, by
+//! two-phase commit.
 
 use quorate_proto::{Command, ForwardBody, Op, PeerMessage, Query};
 use quorate_raft::{Entry, Payload};
@@ -65,7 +66,8 @@ impl BatchStep {
     }
 }
 
-/// Counts what a turn shows of several coordinators.
+/// Adds a turn (one iteration of a node's event loop) to the coverage counters: the transactions sent to a
+/// coordinator other than the first, and those that left their batch because of a conflict.
 pub(super) fn count(counts: &mut TransactionCounts, turn: &Turn) {
     let is_spread = |message: &PeerMessage| {
         matches!(message, PeerMessage::Request(request)

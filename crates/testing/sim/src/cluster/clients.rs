@@ -1,5 +1,8 @@
-//! The cluster's interface for Redis clients: opening connections, sending commands or requests, and collecting replies
-//! after an event-loop turn.
+//! The simulated cluster's interface for Redis clients: opening connections, sending commands or requests, and collecting
+//! replies after a *turn* (one iteration of a node's event loop).
+//!
+//! A `ClientRequest` is the store's internal form of a command. Its *stream* identifies the requests that keep their
+//! order. A *session* here is the server's production code for one connection.
 
 use quorate_model_redis::dedicated;
 use quorate_resp::ClientLimits;
@@ -57,6 +60,7 @@ impl Cluster {
     /// Sends a request to a running node, as Redis commands on the connection of its stream. A request that has no
     /// Redis command goes straight to the store, like those of the HTTP API.
     pub(crate) fn request(&mut self, node: usize, request: ClientRequest) {
+        // Only gRPC and HTTP can set `limit_ms`, so such a request bypasses Redis's protocol too.
         let commands = translation::commands_of(&request)
             .filter(|_| request.limit_ms.is_none() && !self.may_need_coordinator(&request));
         let Some((database, commands)) = commands else {
@@ -83,8 +87,9 @@ impl Cluster {
             .send((&mut self.sim, &mut self.nodes), connection, &lines, limits);
     }
 
-    /// Whether a request uses two databases that may come to lie in different shards. A session would then send it to the
-    /// coordinator, whose writes the checkers cannot find in the logs. Without a session it is refused as not applied.
+    /// Whether a request uses two databases that may come to lie in different shards. A session would then send it to a
+    /// coordinator of cross-shard transactions, whose writes the checkers cannot find in the logs. Without a session it
+    /// is refused as not applied.
     fn may_need_coordinator(&self, request: &ClientRequest) -> bool {
         let has_pair = |(database, run)| dedicated::pairs_of(database, run).next().is_some();
         self.sim.plan.may_move_databases() && translation::run_of(&request.body).is_some_and(has_pair)

@@ -1,6 +1,9 @@
 //! Tracks which replicas of a machine were hit by disk damage (P3). The simulator keeps its own record, because a store
 //! that overlooked the damage would report its replicas as healthy.
 //!
+//! A store that finds damage must *quarantine* the replicas that may have lost data: they neither vote nor serve until they
+//! are rebuilt from their peers. In a `ReplicaStatus`, `rebuild` is set for such a replica.
+//!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +20,7 @@ use crate::counts::DamageCounts;
 pub(crate) enum Loss {
     /// Bits of synced log records flip.
     Bits,
-    /// A bit flips in each synced frame that has records of this shard.
+    /// A bit flips in each synced frame (checksummed group of log records) that has records of this shard.
     Frames(ShardId, FramePart),
     /// All files of the log are gone.
     Log,
@@ -107,7 +110,8 @@ impl Damage {
         let mut quarantined = replicas.iter().filter(|of| of.rebuild.is_some()).peekable();
         counts.restarts += u64::from(!is_first_start && quarantined.peek().is_some());
         if is_first_start || is_unlisted {
-            // A store cannot tell whether the first records of a new replica were never written, or were lost.
+            // A store cannot tell whether the first records of a new replica were never written, or were lost. So it may
+            // quarantine one that has applied nothing beyond its first state.
             for new in quarantined.filter(|of| of.applied <= FIRST.0) {
                 self.hit.insert((new.shard, new.replica));
                 self.unsound.entry((new.shard, new.replica)).or_default();

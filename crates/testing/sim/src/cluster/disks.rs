@@ -1,4 +1,5 @@
-//! A machine's simulated disks: their contents, latencies and injected failures.
+//! A machine's simulated disks: their contents, latencies and injected failures. Durations are virtual time. The
+//! methods only compute them, and `Node` schedules the completions.
 
 use quorate_raft::Payload;
 use quorate_storage::disk::{Disk as _, Fault, SimDisk};
@@ -188,7 +189,8 @@ impl Disks {
         takes_us
     }
 
-    /// A worker's flush has ended. That of another worker may go on, and then still shows progress.
+    /// Called when a worker's flush of the engine has ended. If another worker's goes on, the engine must still
+    /// report a flush in progress.
     pub(crate) fn flush_ended(&self, now_us: u64) {
         if now_us < self.flushes_end_us {
             self.engine.begin_make_durable();

@@ -1,4 +1,8 @@
-//! The events in the simulator's queue.
+//! The events in the simulator's queue. `World` takes them out in the order of virtual time, and dispatches them.
+//!
+//! `node` is a machine's index. `life` counts its process starts, so that an event for a dead process is ignored. In
+//! network events, `number` identifies a connection between two nodes in the same way. Faults come in a run's *safety
+//! phase*. In the *liveness phase* after it, the cluster must recover.
 
 use quorate_proto::{ForwardBody, PeerMessage};
 use quorate_storage::StoreId;
@@ -13,7 +17,7 @@ use crate::rng::Rng;
 pub(crate) enum Event {
     /// A process runs one iteration of its event loop, unless it has ended.
     Turn { node: usize, life: u64 },
-    /// The cost of a worker's turn has passed, so its effects happen, unless the process has ended.
+    /// The simulated processor time of a worker's turn has passed, so its effects happen, unless the process has ended.
     TurnEnds { node: usize, life: u64, turn: Box<Turn> },
     /// A timer or I/O of a process completes, unless the process has ended.
     Due { node: usize, life: u64, what: Due },
@@ -34,7 +38,7 @@ pub(crate) enum Event {
     Upgrade { node: usize },
     /// A node gets the older release again, and is restarted.
     RollBack { node: usize },
-    /// An operator tries to finish a held upgrade.
+    /// An operator tries to finish a *held* upgrade, in which the cluster has kept its old version so far.
     FinishUpgrade,
     /// A pause ends.
     Resume { node: usize },
@@ -116,7 +120,7 @@ pub(crate) enum OrderedStep {
 pub(crate) enum QueueStep {
     /// The client with this number begins its next operation.
     Next(usize),
-    /// The job with this number is sent again.
+    /// The job (one client operation) with this number is sent again.
     Repeat(usize),
     /// A command is interrupted, unless it has ended.
     Cut(Ticket),

@@ -1,5 +1,5 @@
-//! Helpers for peer messages: their ordering channel, their text and digest in traces, and a round trip through the
-//! wire encoding.
+//! The simulated network's helpers for messages between nodes: the channel within which a message keeps its order,
+//! its text and digest in traces, and a round trip through the wire encoding.
 
 use quorate_proto::{CircuitBody, ForwardBody, Outcome, PeerMessage, PubSubMessage, ShardHeartbeat};
 use quorate_raft::{Message, MessageBody};
@@ -40,7 +40,8 @@ pub(crate) fn carried(message: &PeerMessage) -> Option<PeerMessage> {
     }
 }
 
-/// A number that tells messages apart well enough for a digest.
+/// A number that tells messages apart well enough for the hash of a run, which tests of determinism compare. The high
+/// bits stand for the type of message. The constants are arbitrary, and collisions are harmless.
 pub(crate) fn kind(message: &PeerMessage) -> u64 {
     match message {
         PeerMessage::Raft(envelope) => {

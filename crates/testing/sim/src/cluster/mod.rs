@@ -5,11 +5,13 @@
 //! | `sim`, `event`, `queue` | shared state: the plan, virtual time, the event queue, randomness, the trace |
 //! | `node`, `disks`, `damage`, `clock`, `process`, `worker`, `turn`, `scripts`, `jobs` | a machine and the process on it |
 //! | `driver` | runs the production steps of a turn on a simulated worker |
-//! | `meter` | the processor time of a worker, if work has prices |
+//! | `meter` | the processor time of a worker, if the run simulates that |
+//! | `memory` | the check of a process's memory limit |
 //! | `network`, `slow_link`, `relaying`, `message`, `filter`, `batch_step` | connections and messages between nodes |
 //! | `clients`, `connections`, `sessions` | connections of Redis clients, and the server's sessions at their other end |
 //! | `requests`, `translation`, `gathered` | requests as Redis commands, replies as outcomes, and how their writes are found in the logs |
 //! | `deadlines` | the check that every request is answered in time |
+//! | `upgrades` | rolling upgrades |
 //! | `views`, `controller` | accessors for leaders, members and the controller's state |
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
@@ -89,7 +91,7 @@ pub(crate) struct Cluster {
     pub(crate) connections: Connections,
     pub(crate) requests: Requests,
     pub(crate) bootstrap: Bootstrap,
-    /// Every shard that has ever existed, in ascending order.
+    /// Every shard that has been seen and that no merge has ended, in ascending order.
     shards: Vec<u64>,
     /// The shards that merges have ended, in ascending order.
     merged: Vec<ShardId>,
@@ -307,8 +309,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Simulates the transport's handshake (P7): each store checks the other's incarnation, and durably records it at
-    /// first contact. Returns whether both accept.
+    /// Simulates the transport's handshake (P7): each store checks the other's incarnation (a random number drawn when
+    /// its disk was formatted), and durably records it at first contact. Returns whether both accept.
     fn handshake(&mut self, a: usize, b: usize) -> Result<bool, Violation> {
         for (side, other) in [(a, b), (b, a)] {
             let theirs = self.nodes[other].identity;
@@ -326,7 +328,8 @@ impl Cluster {
         Ok(true)
     }
 
-    /// Stops a process whose identity a peer refused, and keeps it down. Only an impostor may be refused.
+    /// Stops a process whose identity a peer refused, and keeps it down. Only an *impostor* may be refused: a node with
+    /// empty disks under its old id, or one that was declared lost.
     fn refused(&mut self, by: usize, node: usize) -> Result<(), Violation> {
         if !self.nodes[node].is_impostor() {
             let detail = format!("node {} refuses node {}", by + 1, node + 1);

@@ -1,5 +1,9 @@
 //! A simulated machine. Its disks and clocks outlive the processes that run on it.
 //!
+//! A `Node` starts and ends its process, and schedules the process's *turns* (iterations of its event loop), ticks and
+//! I/O completions as events in virtual time. The *plan* has the run's parameters. If it has *prices*, work takes
+//! simulated processor time. `is_healing` means that the faults have ended.
+//!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, Service, SessionTotals, Unsent};
@@ -39,7 +43,7 @@ pub(crate) struct Node {
     /// The index in `Cluster::nodes`.
     at: usize,
     pub(crate) identity: Identity,
-    /// The store's service state. `None` until the machine has joined and has an id.
+    /// Whether the store is active, draining or removed. `None` until the machine has joined and has an id.
     pub(crate) service: Option<Service>,
     /// How many times the store was told that it was removed.
     pub(crate) told_removed: u64,
@@ -187,6 +191,7 @@ impl Node {
             return Ok(false);
         }
         if !sim.is_healing && sim.rng.chance(sim.plan.die_at_start_ppm) {
+            // The process will crash within its first 20 operations on the log.
             self.disks.arm(&mut sim.rng, 20);
         }
         // A full disk stays full across a restart.
@@ -204,7 +209,8 @@ impl Node {
         self.turn_planned = false;
         self.is_stopping = false;
         let times = self.clock.times(sim.now_us);
-        // Every second process is treated as having held the directory lock since its predecessor ended.
+        // A process refuses votes for an election timeout after `alone_since_us` (L2). Every second one is treated as
+        // having held the directory lock since its predecessor ended, so that it may vote as early as possible.
         if !self.life.is_multiple_of(2) {
             self.alone_since_us = times.mono_us;
         }
@@ -322,8 +328,8 @@ impl Node {
         !self.is_paused(now_us) && !self.process.as_ref().is_some_and(is_busy)
     }
 
-    /// Runs one iteration of the process's event loop, unless it is paused or busy. `take_unsent` lists the messages of
-    /// a worker that wait for a moving link.
+    /// Runs one iteration of the process's event loop, unless it is paused or busy. `take_unsent` lists a worker's
+    /// messages that are still queued on a slow link which makes progress.
     pub(crate) fn turn(
         &mut self,
         sim: &mut Sim,
@@ -397,8 +403,8 @@ impl Node {
             self.later(sim, takes_us, Due::Durable { worker, up_to });
         }
         for &(worker, number) in &turn.rounds {
-            // A long round of scripts outlasts an election. Long rounds are rarer with cross-shard batches, because a
-            // batch has several and blocks all other batches.
+            // A *round* is the Lua scripts that a shard runs together. A long one outlasts an election. Long rounds are
+            // rarer with cross-shard batches, because a batch has several and blocks all other batches.
             let rarity = if sim.plan.transactions.is_some() { 300 } else { 40 };
             let is_long = !sim.is_healing && self.script_rng.one_in(rarity);
             let (least_us, most_us) = if is_long {
@@ -409,7 +415,7 @@ impl Node {
             let drawn_us = self.script_rng.range_log(least_us, most_us);
             let takes_us = match (&mut self.process, sim.plan.row_us) {
                 (Some(process), Some(row_us)) => {
-                    // Every second command of the crowd is costly.
+                    // Every second command of the *crowd* (the clients that overload the cluster) is costly.
                     let step_rows = sim.plan.crowd.as_ref().map_or(0, |crowd| crowd.rows / 2);
                     let (rounds, engine) = (&mut process.workers[worker].rounds, &self.disks.engine);
                     (process.memory).run(|| rounds.price(number, (engine, step_rows), row_us, sim.now_us))

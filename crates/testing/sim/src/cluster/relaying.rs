@@ -1,5 +1,6 @@
-//! Drives the production code for circuits, as the server does. A circuit connects two nodes through a third one while
-//! their direct link is cut.
+//! Runs the production code for *circuits* in a simulated process, as the server does. A circuit connects two nodes
+//! through a third one while their direct link is cut. `Relaying` sits between the network and the store: `take`
+//! filters what arrives, `run` handles the circuits' own messages, and `route` wraps what is sent.
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
@@ -91,8 +92,8 @@ impl Relaying {
         ended.into_iter().map(down).chain(input)
     }
 
-    /// Processes the messages that have arrived, and the timer if a tick is due. `knows` checks a peer's incarnation
-    /// (P7).
+    /// Processes the messages that have arrived, and the timer if a tick is due. `knows` checks a peer's
+    /// *incarnation*, the random number that tells a store from an empty disk with the same id (P7).
     pub(super) fn run(
         &mut self,
         tick_at_us: Option<u64>,
@@ -109,6 +110,7 @@ impl Relaying {
             self.circuits.receive(hop, message, &mut links, &mut events);
         }
         if let Some(now_us) = tick_at_us {
+            // Of two stores, the one with the higher id opens the circuit.
             let stores = (1..self.identity.store.0).map(StoreId);
             self.circuits.on_timer(now_us, stores, &links);
         }

@@ -1,5 +1,8 @@
 //! Simulates the threads that run Lua scripts. It uses the real interpreter, with limits that count steps instead of
 //! time. A *round* is a batch of scripts that one shard runs in sequence.
+//!
+//! A round begins in a turn of the event loop, and a later event calls `end`. Normally its duration is random. *With
+//! prices* it follows from the work, which is counted in rows (key-value pairs of the storage engine).
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -48,8 +51,9 @@ impl Rounds {
         self.begun
     }
 
-    /// Executes a round at once, to learn how long it takes at the price of a row. Returns in how many microseconds it ends.
-    /// The rows of a coordinator's pass cannot be counted, so each of its steps is taken to read `step_rows`.
+    /// Executes a round at once, to learn how long it takes at the price of a row. Returns in how many microseconds it
+    /// ends. A round may also be a *pass*, in which a coordinator runs cross-shard transactions on rows that it has
+    /// fetched. Those cannot be counted, so each of its commands or scripts is taken to read `step_rows`.
     pub(super) fn price(
         &mut self,
         number: u64,
@@ -79,6 +83,7 @@ impl Rounds {
     }
 }
 
+/// A simulated script thread. It is not a worker of the node's event loop.
 struct Worker {
     interpreter: Interpreter,
     polls: Rc<Cell<u64>>,

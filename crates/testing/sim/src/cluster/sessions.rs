@@ -1,5 +1,6 @@
-//! The server side of client connections. Each has a production [`ClientSession`]; only its socket is simulated. The client
-//! reads all output at once.
+//! The server side of simulated client connections. Each has a production [`ClientSession`], which parses commands and
+//! writes replies; only its socket is simulated. The client reads all output at once. `driver` calls this in each *turn*
+//! (iteration of a worker's event loop), and `Turn` collects the effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,9 +38,11 @@ pub(super) enum Arrival {
     Unblock,
 }
 
+/// An open connection.
 pub(super) struct Open {
     pub(super) session: ClientSession,
     pub(super) kind: ClientKind,
+    /// The tags by which checkers find this connection's pipelines in the logs; see `gathered`.
     pub(super) tags: Tags,
     pub(super) limits: ClientLimits,
     /// The beginning of a reply that the session writes in slices.
@@ -123,6 +126,7 @@ impl Sessions {
         !self.touched.is_empty() || !self.unsubscribed.is_empty()
     }
 
+    /// Refreshes what the sessions know of the cluster, such as its routes and version.
     pub(super) fn update_view(&mut self, store: &Store) {
         let view = &mut self.view;
         if self.routes_version.replace(store.routes_version()) != Some(store.routes_version()) {
@@ -186,6 +190,7 @@ pub(super) fn note_request(connection: Connection, request: &ClientRequest, turn
     }
 }
 
+/// The first `NodeView` of a process: made-up addresses for all stores, and no routes yet.
 fn view_of(identity: Identity, machines: u64, secret: u64) -> NodeView {
     // The port in a redirect is the id of the store.
     let store_info = |id: u64| StoreInfo {

@@ -1,5 +1,6 @@
-//! The effects of a turn (one iteration of a process's event loop), and the reasons for which a process stops by
-//! itself.
+//! The effects of a turn (one iteration of a simulated process's event loop), and the reasons for which a process
+//! stops by itself. A turn only records what it does. The simulator then shows that to its checkers, and carries it
+//! out. A *session* is the server's code for one client connection.
 //!
 //! Codes such as P2 name rules in `docs/internals/rules.md`.
 
@@ -117,11 +118,12 @@ pub(crate) struct Turn {
     pub(crate) closed: Vec<Connection>,
     /// The commands of the writes that sessions submitted.
     pub(crate) runs: Vec<(Connection, Run)>,
-    /// The gathered pipelines that sessions submitted, with their tags.
+    /// The *gathered pipelines* (several commands in one request) that sessions submitted, with the tags that identify
+    /// them in the logs.
     pub(crate) pipelines: Vec<(Connection, Bytes, Run)>,
     /// The peers that connected (`true`) or disconnected (`false`).
     pub(crate) peers: Vec<(StoreId, bool)>,
-    /// The rounds of scripts that were started, as worker and round number.
+    /// The rounds (batches) of Lua scripts that were started, as worker and round number.
     pub(crate) rounds: Vec<(usize, u64)>,
     /// The background jobs that were started, as worker and job number.
     pub(crate) jobs: Vec<(usize, u64)>,
@@ -129,7 +131,7 @@ pub(crate) struct Turn {
     pub(crate) notices: Vec<Notice>,
     /// The subscriber counts that the process was given, for any topic but [`QUIET_CHANNEL`].
     pub(crate) subscribers: Vec<u32>,
-    /// The last request to confirm them.
+    /// The last request to confirm that these subscriptions are in effect.
     pub(crate) confirm: Option<RequestId>,
     /// What peers have reported about their subscribers.
     pub(crate) peers_subscribers: Vec<(StoreId, quorate_proto::PubSubMessage)>,
@@ -143,7 +145,8 @@ pub(crate) struct Turn {
     pub(crate) begin_sync: Vec<usize>,
     /// The time until a descheduled worker with pending work runs again, or until a store's alarm.
     pub(crate) resume_us: Option<u64>,
-    /// If work has prices: the one worker that ran, and the microseconds for which that keeps it busy.
+    /// If the run simulates processor time: the one worker that ran, and the microseconds for which that keeps it
+    /// busy.
     pub(crate) busy: Option<(usize, u64)>,
     /// Why the process stopped, if it did.
     pub(crate) stop: Option<Stop>,

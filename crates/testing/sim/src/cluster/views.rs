@@ -1,4 +1,5 @@
-//! Accessors for the cluster's state, as the nodes themselves report it.
+//! Accessors for the simulated cluster's state, as the nodes themselves report it after each *turn* (iteration of
+//! their event loop). Faults, checkers and tests use them. A node is an index into `Cluster::nodes`.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ impl Cluster {
         self.nodes[node].status = replicas;
     }
 
-    /// Takes note of the shards that merges have ended so far.
+    /// Takes note of the shards that merges have ended so far. Each merge ends two, and creates one with a new id.
     pub(crate) fn shards_ended(&mut self, ended: &BTreeMap<ShardId, u64>) {
         if ended.len() > self.merged.len() {
             self.merged = ended.keys().copied().collect();
@@ -89,7 +90,7 @@ impl Cluster {
         nodes.filter(|node| self.nodes[*node].is_member()).collect()
     }
 
-    /// The stores in this service state.
+    /// The stores in this service state: active, draining or removed.
     pub(crate) fn stores(&self, service: Service) -> Vec<StoreId> {
         let nodes = self.nodes.iter().filter(|node| node.service == Some(service));
         nodes.map(|node| node.identity.store).collect()

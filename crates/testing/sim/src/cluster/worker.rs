@@ -1,5 +1,5 @@
-//! One worker of a simulated process: its store, its Raft log, and the input that waits for its next turn (iteration of the
-//! event loop), which `driver` runs.
+//! One worker (event-loop thread) of a simulated process: its store, its Raft log, and the input that waits for its next
+//! turn (iteration of the event loop), which `driver` runs.
 //!
 //! Log batches go through the server's queue: small ones are written at once, a large one in steps between syncs. Syncs of
 //! the log and the engine complete in later events.
@@ -39,16 +39,19 @@ pub(crate) struct Worker {
     /// Steps of a large batch to be written after that sync. The number grows, so that a large batch on small segments
     /// does not take hundreds of syncs.
     steps: u64,
-    /// Batches that became durable before an older one, until the next turn.
+    /// Log batches that became durable before an older, larger one. The next turn tells the store.
     pub(super) overtaken: Vec<(LogToken, Vec<ShardId>)>,
+    /// Inputs for the store: messages of peers, requests, and completed I/O.
     pub(super) inbox: VecDeque<Input>,
+    /// Messages from the process's other workers.
     pub(super) mail: VecDeque<WorkerMessage>,
     pub(super) redirects: Vec<RedirectMessage>,
+    /// What clients have done to their connections.
     pub(super) arrivals: VecDeque<(Connection, Arrival)>,
     /// Whether its last turn has left work for another.
     pub(super) is_unfinished: bool,
     pub(super) deadlines: Deadlines,
-    /// Its messages that were waiting for a moving link when the latest tick became due, each with its store.
+    /// Its messages that were queued on a slow but working link when the latest tick became due, each with its store.
     pub(crate) unsent: Vec<(StoreId, Unsent)>,
     /// Coverage counts since the last turn.
     pub(super) coverage: Coverage,
@@ -101,7 +104,7 @@ impl Worker {
             || self.store.has_work()
     }
 
-    /// Whether it is still paying for its last turn.
+    /// Whether the simulated processor time of its last turn is still passing.
     pub(super) fn is_busy(&self) -> bool {
         self.meter.as_ref().is_some_and(|meter| meter.is_busy)
     }
@@ -118,8 +121,9 @@ impl Worker {
         !self.mail.is_empty()
     }
 
-    /// The named clients of scripted scenarios have no connection. Two in three of their requests are offered to the fast
-    /// path, so that the scenarios cover both paths.
+    /// Offers a request to the *fast path*, a direct call of the shard's leader on this worker that skips routing. Returns
+    /// whether it was taken. This is for the clients of scripted tests, which have no connection. Every third request is
+    /// not offered, so that the tests cover both paths.
     pub(super) fn takes_fast_path(&mut self, times: Times, request: &ClientRequest) -> bool {
         let &ClientRequest {
             id,

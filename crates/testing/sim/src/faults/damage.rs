@@ -1,5 +1,10 @@
-//! Injects damage at rest: while a machine is down, bits of synced log records flip, its engine or its log is
-//! lost, or files of that log are removed or cut short (P3, P10, X-10). These come alone, together, and one after the other.
+//! The simulator's faults that damage data at rest: while a machine is down, bits of synced log records flip, its engine or
+//! its log is lost, or files of that log are removed or cut short (P3, P10, and the test scenario X-10). These come alone,
+//! together, and one after the other.
+//!
+//! Each worker thread of a node has one Raft log for all its shards. Its files are *segments* (`raft-*`) and empty
+//! *spares*, and its records are checksummed in *frames*. After the restart, the node must *quarantine* the affected
+//! replicas: they do not vote until they are rebuilt.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
@@ -77,7 +82,8 @@ impl Faults {
         }
     }
 
-    /// Takes [`Step::LoseNewLog`].
+    /// Takes [`Step::LoseNewLog`]: looks on a random node for a replica that is empty, or whose shard id is above `newest`,
+    /// and removes its log. If there is none, it tries again up to `left` times.
     pub(super) fn lose_new_log(&mut self, cluster: &mut Cluster, newest: u64, left: u64) {
         let node = self.any_node(cluster);
         let is_new =
@@ -171,6 +177,7 @@ impl Faults {
             names
         };
         let (segments, all) = (files(&["raft-"]), files(&["raft-", "spare-"]));
+        // `is_pending`: the node has not started since its last damage.
         if segments.is_empty() || cluster.nodes[node].damage.is_pending {
             return false;
         }

@@ -1,4 +1,8 @@
-//! Random merges of shards, with faults at their steps.
+//! The simulator's fault that merges random shards. It also arms *triggers*, which wait for a step of the merge and
+//! then hit the node that took it, or start a burst of client requests.
+//!
+//! A merge needs two adjacent shards on the same stores. It begins with a *freeze*: a log entry after which a shard
+//! applies no more writes.
 
 use quorate_proto::Manage;
 use quorate_request::Span;
@@ -63,7 +67,7 @@ impl Faults {
         let aligned: Vec<_> = pairs.iter().copied().filter(is_aligned).collect();
         let (left, right) = *self.rng.pick(if aligned.is_empty() { &pairs } else { &aligned });
         let (add, remove, node) = (only_in(left, right), only_in(right, left), self.any_node(cluster));
-        // With damage, a shard must keep its number of replicas.
+        // Only swap replicas: in a run with disk damage, one damaged replica out of two would not be a minority.
         if aligned.is_empty() && add.len() == remove.len() && cluster.sim.plan.uses(Fault::Members) {
             operators
                 .shards
@@ -96,7 +100,7 @@ impl Faults {
         }
     }
 
-    /// Fires the triggers for a node's turn.
+    /// Fires the triggers whose step has come in this turn (iteration of a node's event loop).
     pub(super) fn watch_merges(&mut self, cluster: &mut Cluster, node: usize, turn: &Turn) {
         let is_due = |trigger: &mut MergeTrigger| {
             trigger.left -= u64::from(trigger.moment.is_in(turn));

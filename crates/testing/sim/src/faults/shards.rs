@@ -1,4 +1,5 @@
-//! Random membership changes, splits of shards and moves of databases during faults.
+//! Administrative operations that the simulator schedules like faults: random membership changes, splits of shards, and
+//! moves of a Redis database to a shard of its own. Many requests are refused, which is fine.
 //!
 //! Codes such as L3 name rules in `docs/internals/rules.md`.
 
@@ -64,7 +65,8 @@ impl Faults {
     /// Sends a burst of requests to the slots that a split gives away, so that writes follow the split in the log.
     pub(super) fn burst_on_slots(&mut self, cluster: &mut Cluster, given: Range<u16>) {
         let is_given = |key: &usize| self.slots[*key].is_some_and(|slot| given.contains(&slot));
-        // Prefer a key group: few splits move one, and few of its requests are transactions with WATCH.
+        // Prefer a key group (the workload's keys with one hash tag): few splits move one, and few of its requests are
+        // transactions with WATCH.
         let keys: Vec<usize> = match self.groups.iter().copied().find(is_given) {
             Some(group) => vec![group],
             None => (0..self.keys).filter(is_given).collect(),
@@ -121,6 +123,7 @@ impl Faults {
         if cluster.shards().len() > SHARDS_MAX {
             return;
         }
+        // A shard of ordered keys or of one database has no slot to split at.
         if !ranges.of(shard).has_hash_slots() {
             operators.shards.ask(
                 cluster,
@@ -144,8 +147,8 @@ impl Faults {
             self.rng.pick(&keys) + self.rng.below(2) as u16
         };
         let replicas = cluster.holders(shard).len() as u64 + u64::from(self.rng.one_in(20));
-        // Half of the time, the leader must allocate the ids, and perhaps choose the slot too.
-        // A shard whose id is higher than the controller's could not be merged.
+        // Half of the time, the leader must allocate the ids, and perhaps choose the slot too. With merges it always
+        // must: the operator's own ids are above the controller's, and a shard with such an id could not be merged.
         let split = match self
             .rng
             .below(if cluster.sim.plan.uses(Fault::Merge) { 2 } else { 4 })
@@ -162,6 +165,7 @@ impl Faults {
         };
         operators.shards.ask(cluster, node, shard, split);
         self.burst_on_slots(cluster, slot..end);
+        // No command may fail in a run that tests only overload, so it gets none of the faults below.
         if cluster.sim.plan.is_only_overloaded() {
             return;
         }

@@ -1,4 +1,6 @@
-//! Faults with several steps, such as deposing a leader, or restarting the nodes that bridge a partial partition.
+//! The simulator's faults that have several steps, such as deposing a leader, or restarting the nodes that *bridge* a
+//! partial partition (those that reach both sides). Each step is an event in virtual time, and carries its fault's
+//! random stream, so that leaving out one fault does not change the others.
 
 use quorate_proto::{LockSlots, Manage};
 use quorate_storage::StoreId;
@@ -10,6 +12,7 @@ use crate::operators::Operators;
 use crate::plan::Fault;
 use crate::rng::Rng;
 
+/// Schedules a step.
 pub(super) fn plan(cluster: &mut Cluster, after_us: u64, step: Step, rng: Rng) {
     let next = FaultStep::Next { step, rng };
     cluster.sim.after(after_us, Event::Fault(Box::new(next)));
@@ -96,6 +99,8 @@ impl Faults {
         }
     }
 
+    /// Injects a random fault on a node that has just taken a step of a cross-shard two-phase commit on `shard`. A
+    /// pause lasts about as long as a shard keeps the locks of a silent coordinator.
     pub(super) fn strike_mid_batch(
         &mut self,
         cluster: &mut Cluster,

@@ -1,5 +1,6 @@
-//! Faults that wait for a certain state of the cluster. They hit short windows that faults at random times would rarely
-//! find.
+//! The simulator's faults that wait for a certain state of the cluster. They hit short windows that faults at random
+//! times would rarely find. An `await_*` method arms a *trigger*, and `turned` checks the triggers after each *turn*
+//! (iteration of a node's event loop).
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 
@@ -13,7 +14,8 @@ use crate::rng::Rng;
 /// A fault step with its delay (`None` for at once) and its own random stream.
 pub(super) type Due = (Option<u64>, Step, Rng);
 
-/// The armed triggers. Each has its own random stream, so that the shrinker can remove one without changing the others.
+/// The armed triggers. Each has its own random stream, so that a failing run can be shrunk by removing one without
+/// changing the others.
 #[derive(Debug, Default)]
 pub(super) struct Triggers {
     leaders: Vec<NewLeader>,
@@ -39,7 +41,7 @@ struct NewLeader {
 /// Hits a node soon after a placement or membership change has begun.
 #[derive(Debug)]
 struct Change {
-    /// The number of the newest config when the trigger was armed.
+    /// The number of the newest *config* (version of the controller's desired placement) when the trigger was armed.
     num: u64,
     until_us: u64,
     rng: Rng,

@@ -1,4 +1,6 @@
-//! A Redis client that retries until it knows an outcome, so that its programs can check replies without regard to faults.
+//! The Redis client of the simulator's workload for size limits. It retries until it knows an outcome, so that its programs
+//! can check replies without regard to faults. Writes go under ONCE, Quorate's command for exactly-once writes: the shard
+//! stores the answer for a session's id and sequence number, and gives it to a retry.
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! A table of unanswered requests, which checks that each is answered once, by the node that was asked.
+//! The unanswered requests (*questions*) of a simulated administrator. The table checks that each is answered once,
+//! by the node that was asked. `T` is what the asker needs to remember about a request.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A simulated operator that requests membership changes and splits through any node.
+//! A simulated operator that requests membership changes and splits through any node. Faults and scripted tests also
+//! send other requests through it. It never retries, and keeps each outcome for `ended`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,8 @@ use quorate_store::{ClientOutcome, ClientRequest, Input, ReadFrom, RequestId, Ro
 
 use crate::cluster::Cluster;
 
-/// The first request id, above those of scripted clients.
+/// The first request id. Each kind of simulated client has its own range of ids, by which answers find their way
+/// back.
 pub(super) const FIRST: u64 = 3 << 61;
 /// How long a request may look for the shard's leader, in milliseconds.
 const TIMEOUT_MS: u32 = 2_000;
@@ -23,7 +25,8 @@ pub(crate) struct Shards {
     requests: u64,
     splits: u64,
     ended: BTreeMap<RequestId, ClientOutcome>,
-    /// The shards whose members the operator has changed since the world last told the oracles.
+    /// The shards whose members the operator has changed since the event loop last passed this list to the invariant
+    /// checks, which exempt such changes.
     pub(crate) changed: Vec<ShardId>,
 }
 

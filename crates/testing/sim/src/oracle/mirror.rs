@@ -1,5 +1,5 @@
-//! The oracles' copy of each replica's log, reduced to terms and payload hashes. It is updated from the operations that
-//! the replica sends to its Raft log.
+//! A *mirror* is the simulator's own copy of a replica's log, reduced to terms and payload hashes. The oracles, which
+//! check Raft's invariants, read it. It is updated from the operations that the replica sends to its Raft log.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,8 @@
-//! Feeds the oracles from the cluster: with the effects of every turn (one iteration of a node's event loop), and with
-//! occasional full scans of a replica.
+//! Feeds the *oracles*, the simulator's checks of safety invariants: with the effects of every turn (one iteration of a
+//! node's event loop), and with occasional full scans of a replica. `World` calls `started`, `turned` and `ticked`.
+//!
+//! The *controller* is shard 0, and its *configs* are the numbered versions of the desired placement. A *mirror* is the
+//! oracles' copy of a replica's log. A process is *settled* when no message is under way between its worker threads.
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 
@@ -142,6 +145,7 @@ impl Oracles {
         let mut decided = None;
         for (shard, entry) in &turn.applied {
             cluster.sim.counts.applied += 1;
+            // `is_first`: no replica has applied this entry before.
             let is_first = self.applied(cluster, (node, *shard), entry)?;
             if is_first
                 && let Payload::Normal(data) = &entry.payload
@@ -280,7 +284,8 @@ impl Oracles {
         Ok(())
     }
 
-    /// Checks a shard's fault tolerance after its members changed.
+    /// Checks a shard's fault tolerance after its members changed. Only runs in which the cluster grows are checked,
+    /// and no joint configurations.
     fn check_tolerance(
         &mut self,
         plan: &Plan,
@@ -451,7 +456,7 @@ impl Oracles {
     }
 }
 
-/// Checks that an impostor completes no client request (P7, X-04).
+/// Checks that an impostor completes no client request (P7, and the test scenario X-04).
 fn check_impostor(node: usize, turn: &Turn) -> Result<(), Violation> {
     let mut replies = turn.replies.iter();
     match replies.find(|(_, outcome)| matches!(outcome, ClientOutcome::Done(_))) {

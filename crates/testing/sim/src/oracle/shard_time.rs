@@ -1,5 +1,6 @@
-//! Oracle: a shard's time, the highest timestamp among its applied entries, never decreases (T1). This must hold even
-//! though a new leader may stamp entries before it knows the highest timestamp.
+//! A simulator's oracle (a check of an invariant): a shard's time never decreases (T1). A leader *stamps* each log
+//! entry with its clock, and the shard's time is the highest stamp that was applied. A new leader may stamp entries
+//! before it knows that time, so a later entry can have an older stamp, and must not set the time back.
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 
@@ -14,8 +15,9 @@ use crate::violation::Violation;
 pub(crate) struct ShardTime(BTreeMap<ShardId, u64>);
 
 impl ShardTime {
-    /// Checks an entry when it is first applied. `time_ms` reads the replica's time afterwards, if possible. That is
-    /// expensive, so it is only called for an entry whose stamp is older than an earlier one.
+    /// Checks an entry once, when the first of the shard's replicas applies it. `time_ms` reads that replica's time
+    /// afterwards, or gives `None` if it cannot be read. That is expensive, so it is only called for an entry whose
+    /// stamp is older than an earlier one.
     pub(crate) fn applied(
         &mut self,
         shard: ShardId,
@@ -32,7 +34,8 @@ impl ShardTime {
         Ok(())
     }
 
-    /// Forgets a shard's time after an unsafe recovery dropped applied entries.
+    /// Forgets a shard's time, because it may now go back: an *unsafe recovery* has made the shard continue without
+    /// its lost majority, from a replica that lacks applied entries.
     pub(crate) fn give_up(&mut self, shard: ShardId) {
         self.0.remove(&shard);
     }

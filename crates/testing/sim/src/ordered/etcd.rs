@@ -1,4 +1,9 @@
-//! The clients of etcd's key space. They make the calls that the front end makes, and `revisions` checks what they see.
+//! The simulated clients of etcd's key space, as async programs. They make the calls that the gRPC front end makes.
+//!
+//! `recorder` collects all events. The other clients note what each response implies as a `Claim`, and at the end
+//! `revisions` checks the claims against the events. `seen` is the highest revision that any client has been told, and
+//! `see` fails if a response to a later request has a lower one. `think` sleeps, and returns false once the faults have
+//! ended.
 
 use bytes::Bytes;
 use prost::Message;
@@ -46,6 +51,7 @@ fn any_key(link: &SimLink) -> Bytes {
         .into()
 }
 
+/// The key `\0`. To etcd it means no upper bound as the end of a range, and it is also the lowest key.
 fn no_end() -> Bytes {
     Bytes::from_static(&[0])
 }
@@ -107,7 +113,8 @@ pub(super) async fn client(link: SimLink, client: u64) -> Result<(), Violation> 
     Ok(())
 }
 
-/// Puts a new value, if the key was last changed at the revision `required`. Returns whether its lease was not found.
+/// Puts a unique value. With `required`, it does so only if the key was last changed at that revision. `lease` is 0 for
+/// none. Returns true if the put failed because the lease is gone.
 async fn put(
     link: &SimLink,
     key: Bytes,
@@ -254,7 +261,7 @@ pub(super) async fn recorder(link: SimLink) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Watches some keys from past revisions, so that compactions and sweeps pass it.
+/// Watches some keys from past revisions, so that compactions and garbage collection overtake the watch.
 pub(super) async fn watcher(link: SimLink) -> Result<(), Violation> {
     while link.think(2 * THINK_US).await {
         let (key, seen) = (any_key(&link), link.shared().etcd.seen);
@@ -323,7 +330,7 @@ pub(super) async fn holder(link: SimLink, id: i64) -> Result<(), Violation> {
                 status.is_some_and(|status| status.ttl == 0)
             };
             if is_gone {
-                // Sound clocks run at most a twentieth too fast.
+                // Unless the run has clock faults, clocks run at most a twentieth too fast.
                 let lasted_us = link.now_us() - renewed_us;
                 if link.plan.has_sound_clocks && lasted_us < TTL_US - TTL_US / 16 {
                     return Violation::err(
@@ -339,7 +346,8 @@ pub(super) async fn holder(link: SimLink, id: i64) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Waits until all leases have expired and the sweep has ended, records the rest of the history, and checks everything.
+/// Waits until all leases have expired and garbage collection has ended, records the rest of the history, and checks
+/// everything.
 pub(super) async fn last(link: SimLink) -> Result<(), Violation> {
     let state = loop {
         if let Some(told) = read::<LeasesPage>(&link, Read::Leases(LeasesQuery::default())).await {

@@ -1,5 +1,8 @@
-//! The simulated connection under the transaction client. It injects client-side faults: a transaction's steps are
-//! delayed, duplicated much later, or followed by the client's crash.
+//! The simulated connection under the client library's TiKV transactions. It injects client-side faults: a
+//! transaction's steps are delayed, duplicated much later, or followed by the client's crash.
+//!
+//! Clients are async *programs*. To wait, one leaves an `Action` in the shared state. The simulator carries that out,
+//! stores the `outcome`, and polls the program again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,6 +48,7 @@ pub(super) enum Action {
 /// What the programs share with each other and with the simulator.
 pub(super) struct Shared {
     pub(super) now_us: u64,
+    /// Whether the run's faults have ended.
     pub(super) is_healing: bool,
     /// The result for the program that is being resumed.
     pub(super) outcome: Option<ClientOutcome>,
@@ -134,7 +138,7 @@ impl SimLink {
         Wanted::any(&mut self.shared().rng)
     }
 
-    /// Sleeps for up to `us_max`. Returns whether the safety phase is still running.
+    /// Sleeps for up to `us_max`. Returns false once the run's faults have ended, which tells a program to stop.
     pub(super) async fn think(&self, us_max: u64) -> bool {
         self.think_until(self.now_us() + self.below(us_max)).await
     }
@@ -152,7 +156,8 @@ impl SimLink {
         std::future::poll_fn(|_| self.shared().outcome.take().map_or(Poll::Pending, Poll::Ready)).await
     }
 
-    /// Repeats a request, as far as its effect allows, until it has an answer.
+    /// Repeats a request until it has an answer, for up to `RETRY_FOR`. After an unknown outcome, only an
+    /// `Effect::Read` is repeated.
     pub(super) async fn ask(&self, effect: Effect, body: &ForwardBody) -> Result<Answer, Error> {
         self.note_commit(body);
         let mut is_alive = self.survives(body).await;
@@ -221,7 +226,7 @@ impl SimLink {
         match self.below(self.plan.mishap_one_in * 6) {
             0 => stray(long_us + 2_000 * self.retention_ms),
             1 | 2 => _ = self.think(long_us).await,
-            // The last request arrives soon, late or never.
+            // The client crashes, and its last request arrives soon, late or never.
             fate @ 3..6 => {
                 if fate < 5 {
                     stray(if fate == 3 { 1_000 } else { long_us });

@@ -1,5 +1,6 @@
-//! The workload on ordered (TiKV) keys. Its clients are async programs that run the client library's transaction
-//! coordinator against the server's code for these commands.
+//! The simulator's workload on *ordered* keys, which are sorted instead of hashed into slots: those of TiKV and etcd.
+//! Its clients are async programs. For TiKV's transactions they run the client library against the server's code for
+//! these commands.
 //!
 //! | file | subject |
 //! | --- | --- |
@@ -36,7 +37,7 @@ use crate::counts::OrderedCounts;
 use crate::violation::Violation;
 use link::{Action, SimLink};
 
-/// The first request id of this workload.
+/// The first request id of this workload. Each workload has its own range, by which answers are routed back to it.
 pub(crate) const FIRST: u64 = 1 << 60;
 
 type Program = Pin<Box<dyn Future<Output = Result<(), Violation>>>>;
@@ -123,6 +124,7 @@ impl Ordered {
 
     pub(crate) fn go_on(&mut self, cluster: &mut Cluster, step: OrderedStep) -> Result<(), Violation> {
         match step {
+            // A sleeping program ignores this outcome. One whose node was down takes it for a refusal.
             OrderedStep::Wake(program) => {
                 self.resume(cluster, Some(program), ClientOutcome::NotApplied(Refusal::Busy))
             }

@@ -1,4 +1,5 @@
-//! A client program that splits the ordered key spaces between the workload's keys.
+//! A simulated client that splits the shards of TiKV's ordered key spaces, `txn` and `raw`, between the workload's
+//! keys.
 
 use quorate_client_core::Effect;
 use quorate_proto::{Answer, ForwardBody, Manage};
@@ -7,7 +8,8 @@ use quorate_request::{Address, KeySpace};
 use super::link::SimLink;
 use crate::violation::Violation;
 
-/// Splits both key spaces, at first soon, so that most transactions span shards.
+/// Makes five splits, unless the faults end first. The pauses start short and grow fourfold, so that most
+/// transactions span shards. `Effect::Read` only means that the request may be retried.
 pub(super) async fn operator(link: SimLink) -> Result<(), Violation> {
     let mut done = 0;
     while done < 5 && link.think(50_000 << (2 * done)).await {

@@ -1,4 +1,8 @@
-//! Creates, uses and deletes etcd's key spaces again and again, so that their shards are split off and merged under faults.
+//! Simulated clients that create, use and delete named key spaces of etcd again and again, so that their shards are split
+//! off and merged under faults.
+//!
+//! A named key space is a separate etcd for one *tenant*. Each creation gives it a new id. The clients check that it begins
+//! empty, lasts until it is deleted, and ignores writes that carry an old id.
 
 use bytes::Bytes;
 use prost::Message;
@@ -11,7 +15,7 @@ use quorate_proto::ForwardBody;
 use super::link::SimLink;
 use crate::violation::Violation;
 
-/// Neighbors, of which one is the beginning of another.
+/// The names sort next to each other, and one is a prefix of another, which tests the borders between key spaces.
 pub(super) const NAMES: [&str; 3] = ["a", "a.b", "b"];
 const THINK_US: u64 = 400_000;
 
@@ -43,7 +47,7 @@ pub(super) async fn tenant(link: SimLink, name: &'static str) -> Result<(), Viol
 async fn one_life(link: &SimLink, name: &str, deleted: &[u64]) -> Option<Result<u64, Violation>> {
     let address = name.as_bytes();
     let id = loop {
-        // An earlier attempt may have succeeded.
+        // Other results are not checked, because an earlier attempt may have created the key space.
         if ask::<State>(link, Write::Create(Create::default()).body(address)).await?
             != Err(Error::BeingDeleted)
         {
@@ -61,7 +65,7 @@ async fn one_life(link: &SimLink, name: &str, deleted: &[u64]) -> Option<Result<
             key: key.clone(),
             ..PutRequest::default()
         }));
-        // A client of the last key space does not know yet that it is gone.
+        // Sometimes acts as a client that still uses the deleted key space's id. Its put must not show in the new one.
         let old_id = deleted.last().copied().filter(|_| link.one_in(3));
         let _ = ask::<TxnResponse>(link, put.body_with_id(address, old_id.or(Some(id)))).await?;
         written.extend(old_id.is_none().then_some(key));

@@ -1,5 +1,10 @@
-//! The client programs for transactional keys: optimistic transactions, reads of old snapshots, and
-//! backups that hold back MVCC garbage collection.
+//! The simulated clients of TiKV's transactional keys: optimistic transactions, reads of old snapshots, and backups
+//! that hold back MVCC garbage collection. Each notes what it has read and written in a `Record`, and `last` checks
+//! those for snapshot isolation.
+//!
+//! Versions older than the *safe point* may be collected. It trails the present by the *retention* time, or is set by a
+//! client if that is 0, and does not pass a snapshot that is *held*. `think` sleeps, and returns false once the faults
+//! have ended.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,8 +20,9 @@ use super::keys::{KEYS, Wanted};
 use super::link::SimLink;
 use crate::violation::Violation;
 
-/// The prefix of receipts (see `isolation`). They sort above all other keys and are only read at the end, so their
-/// locks are left to the garbage collector while their primary keys get newer versions.
+/// The prefix of *receipts*: each writing transaction also writes a key of its own, which shows at the end whether it
+/// committed. They sort above all other keys and are only read at the end, so their locks are left to the garbage
+/// collector while their primary keys get newer versions.
 const RECEIPTS: &str = "z/";
 
 /// A handle to a transaction's record.
@@ -26,6 +32,8 @@ pub(super) struct RecordHandle<'a> {
     start_ts: u64,
 }
 
+/// Runs one random transaction on a link that injects faults. If its outcome is unknown, it sometimes asks for it much
+/// later.
 pub(super) async fn optimistic(link: &SimLink) -> Result<(), Violation> {
     let txn = Txn::new(link.with_faults()).lock_ttl(Duration::from_millis(link.plan.lock_ttl_ms));
     let (begun_us, mut last) = (link.now_us(), None);

@@ -1,5 +1,5 @@
-//! The part of a plan that concerns data volume: very large values, limited bandwidth of links and disks, and disks
-//! small enough to fill up.
+//! The part of a *plan* (the parameters of one simulated run) that concerns data volume: very large values, limited
+//! bandwidth of links and disks, and disks small enough to fill up.
 
 use quorate_storage::log::LogOptions;
 use quorate_store::StoreOptions;
@@ -25,7 +25,8 @@ const SEGMENTS: u64 = 8;
 const LOW_SPACE_BYTES: u64 = 4 << 20;
 
 impl BulkPlan {
-    /// Uses its own random stream. Adjusts the snapshot rate and the low-space threshold in `store` to match.
+    /// Draws the values for the faults that the run `uses`, from a random stream of its own. Adjusts the snapshot
+    /// rate and the low-space threshold in `store` to match.
     pub(super) fn derive(
         seed: u64,
         uses: impl Fn(Fault) -> bool,

@@ -1,4 +1,6 @@
-//! Shrinks all size limits together in some seeds, so that a run of a few seconds meets each of them.
+//! Shrinks all size limits together in some of the simulator's seeds, so that a run of a few seconds meets each of them. A
+//! `Plan` is the parameters of one run, and a *profile* is the named set of faults and workloads that its seed chooses
+//! from.
 
 use quorate_proto::limits::SHRUNK;
 use quorate_resp::ClientLimits;
@@ -8,8 +10,9 @@ use super::{BulkPlan, Options, Plan, Profile, Size, TransactionPlan};
 use crate::rng::Rng;
 
 impl Plan {
-    /// Shrinks the limits in the profile `limits`, and in a third of those seeds of `everything` that have neither a further
-    /// workload nor an upgrade. The limits hold for a thread, so only a run of a seed calls this, and no scenario.
+    /// Shrinks the limits in the profile `limits`, and in a third of those seeds of `everything` that have neither a
+    /// further workload nor an upgrade. The limits are thread-local, and `run` sets them around the whole simulation. So
+    /// scripted tests, which do not go through `run`, cannot use this.
     pub(crate) fn shrink_limits(&mut self, seed: u64, profile: Profile, options: &Options) {
         let mut rng = Rng::new(seed ^ 0x11_4175);
         let is_plain = self.queues.is_none()
@@ -22,8 +25,8 @@ impl Plan {
         }
         let limits = rng.pick(&SHRUNK);
         self.shrunk_limits = Some(limits);
-        // The checkers of the key-value workload know only the usual limits. These clients judge by their replies alone, as
-        // those of cross-shard transactions do.
+        // The key-value workload is turned off, because its checkers know only the usual limits. The clients that test the
+        // limits need only RESP connections, whose settings are in the `TransactionPlan`.
         (self.load.clients, self.operations_min) = (0, 0);
         self.transactions = Some(TransactionPlan {
             limits: ClientLimits {
@@ -40,7 +43,8 @@ impl Plan {
             self.fault_us = 1000 * options.fault_ms.unwrap_or(20_000);
             self.faults_min = self.faults_min.min(1);
         }
-        // Only a long reply may overfill a session table, so that any session that is forgotten is a fault.
+        // A shard's *session table* stores the answers of exactly-once writes. Here only a long reply may overfill it, so
+        // that any forgotten session is a bug.
         let store = &mut self.store;
         (store.session_bytes_max, store.sessions_max) = (limits.effects as u64 / 4 * 3, u64::MAX);
         store.session_ttl_ms = 1 << 40;

@@ -1,4 +1,5 @@
-//! Profiles: named sets of the faults and workloads that a seed may choose from.
+//! The simulator's profiles: named sets of the faults and workloads that a seed may choose from, as in
+//! `quorate sim --profile NAME`.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 

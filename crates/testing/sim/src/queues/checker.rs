@@ -1,6 +1,11 @@
-//! The checker for the jobs of the `queues` workload. The Raft logs show which jobs ran and in which order, so no
-//! search is needed. The model must produce every reply in that order, and the order must agree with the clients'
-//! answers and their times.
+//! The final check of the simulator's `queues` workload, which tests Lua scripts, blocking commands and streams. A
+//! *job* is one client operation on a *key group* (keys with one hash tag). Its *parts* are plain commands or
+//! scripts.
+//!
+//! The Raft logs show which jobs ran and in which order, so no search is needed. The model must produce every reply
+//! in that order, and the order must agree with the clients' answers and their times. A script is logged as its
+//! effects (`Op::Ran`), so its job is recognized by the unique token that it publishes first. Other jobs are
+//! recognized by their seed.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +30,7 @@ struct Version {
     applied_us: u64,
     /// The time from which every read must see this version, because a client was told of it or of a later one.
     due_us: u64,
+    /// What the workload's read-only job, a *look*, replies in this state.
     look: [String; LOOKS],
 }
 
@@ -50,6 +56,7 @@ fn wrong<T>(property: &'static str, job: &Job, what: &str) -> Result<T, Violatio
     Violation::err(property, format!("{job:?} {what}"))
 }
 
+/// Whether this is a script that loops forever or takes too much memory, so that the interpreter aborts it.
 fn is_cut_off(part: &Part) -> bool {
     matches!(part, Part::Script(_, End::Loop | End::Grow))
 }
@@ -145,7 +152,8 @@ impl Replay<'_> {
             reply: &reply,
         };
         if job.parts.iter().all(is_cut_off) {
-            // The other steps of its pipeline are logged. Whatever it has left shows in later replies and messages.
+            // An aborted script may be in the log if it shares a request (a *gathered* pipeline) with other jobs. Any
+            // effect of it would show in later replies and messages.
             if logged.is_gathered && reply == [CUT_OFF] {
                 return Ok(());
             }

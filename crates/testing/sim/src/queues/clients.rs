@@ -1,5 +1,6 @@
-//! The random clients of the `queues` workload. Producers pipeline writes and reads, and workers run blocking commands.
-//! Both sometimes lose their connection. A client with a session then resends its job through another node.
+//! The random clients of the simulator's `queues` workload. *Producers* pipeline writes and reads, and *workers* run
+//! blocking commands. Each operation is a *job* on a *key group* (keys with one hash tag). Both kinds sometimes lose
+//! their connection. A client with an exactly-once session (ONCE) then resends its job through another node.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,7 @@ pub(super) struct Job {
     pub(super) answer: Option<(u64, Answer)>,
     /// Whether some attempt ended with an unknown outcome.
     pub(super) is_in_doubt: bool,
-    /// `None` in the liveness phase.
+    /// `None` for a job of the liveness checks, which run after the faults have ended.
     client: Option<usize>,
     pub(super) session: Option<Session>,
 }
@@ -179,7 +180,8 @@ impl Clients {
             };
             vec![vec![Part::Plain(Step::Await(source, ms))]]
         } else {
-            // Only a pipeline without ONCE is gathered at its shard, and only one of several jobs.
+            // The server sends a pipeline to its shard as one request only if it has several jobs and no ONCE. So
+            // clients without a session get longer pipelines.
             let count = if state.has_session {
                 rng.range_log(1, 6)
             } else {
@@ -277,6 +279,8 @@ impl Clients {
         let is_endless = commands.blocks_ms() == Some(0);
         let ticket = tickets.send(cluster, node, commands);
         self.attempts.insert(ticket, at);
+        // Once the faults have ended, no random client may stay blocked. Before that, endless waits and some other
+        // commands are interrupted later.
         if job.client.is_some() && is_calm {
             SentCommands::unblock(cluster, ticket);
         } else if job.client.is_some() && (is_endless || self.rng.one_in(6)) {

@@ -1,5 +1,5 @@
-//! Generates the operations of the `queues` workload. A *job* is one client operation: steps on a key group, sent as
-//! plain commands, inside Lua scripts, or both in one transaction.
+//! Generates the operations of the simulator's `queues` workload. A *job* is one client operation: steps on a key
+//! group (keys with one hash tag), sent as plain commands, inside Lua scripts, or both in one transaction.
 
 use bytes::Bytes;
 use quorate_proto::Run;

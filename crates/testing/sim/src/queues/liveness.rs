@@ -1,5 +1,8 @@
-//! Liveness checks for the `queues` workload: in a healthy cluster, blocked clients are served promptly and in order,
-//! and every node receives every message.
+//! Liveness checks for the simulator's `queues` workload, after the faults have ended: blocked clients are served
+//! promptly and in order, and every node receives every message.
+//!
+//! A *job* is one client operation on a *key group* (keys with one hash tag). Its values are unique *tokens*. A *lease*
+//! here is only a key with a TTL, whose expiry must be notified. A *lack* is a failed check.
 
 use quorate_proto::TopicKind;
 use quorate_redis_shard::RedisStore as _;
@@ -28,7 +31,7 @@ impl World {
             return Ok(());
         };
         self.end_jobs()?;
-        // A late message holds up those after it, and a long round of scripts holds up all writes of its shard.
+        // A late message holds up those after it, and a long round (batch) of scripts holds up all writes of its shard.
         self.run_until(self.cluster.network.arrived_us(self.now_us()))?;
         let until_us = self.now_us() + ENDED_US;
         self.wait("rounds end once faults have ended", until_us, 5_000, |world| {

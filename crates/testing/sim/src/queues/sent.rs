@@ -1,5 +1,5 @@
-//! Tracks the commands that the `queues` workload has sent, and their outcomes. A [`Ticket`] is an index into this
-//! table.
+//! Tracks the commands that the simulator's `queues` workload (scripts, blocking commands and pub/sub) has sent, and
+//! their outcomes. Scripted tests use it too. A [`Ticket`] is an index into this table.
 
 use bytes::Bytes;
 use quorate_model_redis::scripts::{ScriptCall, ScriptMode};
@@ -30,7 +30,8 @@ pub struct Commands {
     pub session: Option<Session>,
     /// The timeout in milliseconds, unless the command blocks.
     pub timeout_ms: u32,
-    /// The time after which it ends despite progress. Only calls of gRPC and HTTP have one, so it bypasses the session.
+    /// A hard limit in milliseconds, whereas progress renews `timeout_ms`. Only calls of gRPC and HTTP have one, so
+    /// such a request goes straight to the store, without a Redis connection.
     pub limit_ms: Option<u32>,
 }
 

@@ -1,4 +1,6 @@
-//! The [`World`] methods with which a scripted test creates clients and makes calls.
+//! The [`World`] methods with which a scripted test creates clients and makes calls. A *scripted test* drives a
+//! simulated cluster step by step, and a *call* is one request with its retries. Methods that let virtual time pass
+//! fail with the first invariant (*property*) that is violated meanwhile.
 
 use super::call::{Call, CallId, ClientId, Ended, Operation, Program};
 use crate::violation::Violation;

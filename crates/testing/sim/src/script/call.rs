@@ -1,4 +1,5 @@
-//! The types for the calls of a scripted test's clients: requests, retry policies and results.
+//! The types for the calls of a scripted test's clients: requests, retry policies and results. A *scripted test*
+//! drives a simulated cluster step by step, and a *call* is one request with all its attempts.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;

@@ -1,4 +1,5 @@
-//! The [`World`] methods for scripted tests of Lua scripts, blocking commands and pub/sub.
+//! The [`World`] methods for scripted tests of Lua scripts, blocking commands and pub/sub. A *scripted test* drives a
+//! simulated cluster step by step. A `Ticket` identifies commands that it has sent.
 
 use quorate_model_redis::KeyEvents;
 use quorate_proto::{Publication, Published, Topic};
@@ -25,8 +26,8 @@ impl World {
 
     /// Hands commands to a node's store as one request, so that the test decides exactly what the request contains.
     ///
-    /// A blocking command needs a session, and goes on a real connection. Blocked clients are served in the order of
-    /// their nodes' wall clocks, so the node's wall clock is corrected first.
+    /// A blocking command is retried by the server's code for a connection, so it goes on a real one. Blocked clients
+    /// are served in the order of their nodes' wall clocks, so the node's wall clock is corrected first.
     pub fn send(&mut self, node: usize, commands: Commands) -> Ticket {
         let (cluster, tickets) = (&mut self.cluster, &mut self.queues.tickets);
         if commands.blocks_ms().is_none() {
@@ -52,7 +53,7 @@ impl World {
         self.queues.tickets.vanish(&mut self.cluster, ticket);
     }
 
-    /// Fixes the duration of future rounds of scripts.
+    /// Fixes the duration of future rounds (batches) of Lua scripts.
     pub fn set_round_us(&mut self, us: u64) {
         self.cluster.sim.plan.round_us = Some(us);
     }
@@ -73,7 +74,7 @@ impl World {
         self.cluster.input(node, RedisInput::KeyEvents(events).into());
     }
 
-    /// Whether clients of a node track keys.
+    /// Sets whether clients of a node track keys (CLIENT TRACKING).
     pub fn track(&mut self, node: usize, is_on: bool) {
         self.track_prefixes(node, if is_on { &[""] } else { &[] });
     }

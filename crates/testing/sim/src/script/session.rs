@@ -1,4 +1,6 @@
-//! Exactly-once sessions for the clients of scripted tests.
+//! Exactly-once sessions for the clients of scripted tests, which drive a simulated cluster step by step. A write
+//! carries its session's id and a sequence number, and the shard stores its answer, so that a retry does not run
+//! again.
 
 use quorate_proto::{Session, SessionTotals};
 use quorate_request::{Numbers, session_id};
@@ -23,7 +25,8 @@ impl Opened {
         self.write(seq, seq)
     }
 
-    /// The identity of a write with a sequence number that the test chooses.
+    /// The identity of a write with a sequence number that the test chooses. The shard may forget the answers below
+    /// `lowest`.
     #[must_use]
     pub fn write(&self, seq: u64, lowest: u64) -> Session {
         Session {
@@ -46,7 +49,8 @@ impl World {
         }
     }
 
-    /// A replica's session totals. `None` while the node is down.
+    /// The totals that a replica keeps about its table of sessions, such as their number and size. `None` while the
+    /// node is down.
     ///
     /// # Errors
     ///

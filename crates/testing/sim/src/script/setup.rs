@@ -1,4 +1,5 @@
-//! The builder for the cluster of a scripted test.
+//! The builder for the simulated cluster of a *scripted test*, which drives the cluster step by step instead of at
+//! random. Codes such as NET-01 are explained in `docs/internals/scenarios.md`.
 
 use quorate_store::StoreOptions;
 use quorate_store::rsm::Policy;
@@ -28,6 +29,8 @@ impl Setup {
             replicas: Some(9),
             ..Options::short()
         };
+        // A derived plan has random, often extreme settings. Tests need predictable ones, so those are overwritten
+        // below.
         let mut plan = Plan::derive(1, Profile::Calm, &options);
         plan.load.take_ids_us_max = None;
         plan.store.tick_us = 20_000;

@@ -1,4 +1,5 @@
-//! The [`World`] methods for raw RESP connections in scripted tests. They need a plan with `transactions`.
+//! The [`World`] methods for raw RESP connections in scripted tests, which drive a simulated cluster step by step.
+//! The test's plan must have `transactions` set.
 
 use crate::cluster::Connection;
 use crate::transactions::text;

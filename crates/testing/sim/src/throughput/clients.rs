@@ -1,5 +1,5 @@
-//! The clients of a benchmark. Each has one connection to a fixed node, and runs one operation at a time. Their own work
-//! costs nothing.
+//! The clients of a benchmark on a simulated cluster. Each has one connection to a fixed node, and runs one operation at
+//! a time. An operation is a future, which `resume` polls. Their own work takes no virtual time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::{Context, Poll, Waker};

@@ -1,4 +1,4 @@
-//! The operations whose throughput is measured.
+//! The operations that the clients of a simulated benchmark run. Each is a future on its client's connection.
 
 use std::fmt;
 use std::pin::Pin;
@@ -75,7 +75,8 @@ impl BenchmarkLoad {
         }
     }
 
-    /// The operations per second under which a cluster with so many workers settles: few, but enough for the schedulers.
+    /// The operations per second before the measurement, for a cluster with this many worker threads. They are few, but
+    /// enough for the schedulers to split and move shards.
     pub(super) fn light_per_second(self, workers: u64) -> u64 {
         let per_worker = match self {
             Self::Pipelines => 4,

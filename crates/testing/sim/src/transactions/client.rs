@@ -1,5 +1,9 @@
-//! The Redis client of the cross-shard workload. It sends commands in pipelines, after WATCH or under ONCE
-//! (exactly-once sessions), and records the outcome that each reply implies.
+//! The simulated Redis client that tests cross-shard transactions. It sends commands in pipelines, after WATCH or
+//! under ONCE, and records the outcome that each reply implies. The records are checked for strict serializability at
+//! the end of the run.
+//!
+//! `ONCE id seq ...` makes a write exactly-once within a session, and `ONCE STATUS` asks whether it has run.
+//! WATCHMARK is a WATCH that returns *marks*, which IFUNCHANGED checks inside MULTI on any connection.
 
 use quorate_client_core::resp::Reply;
 use quorate_resp::PipelineOrder;
@@ -31,6 +35,8 @@ impl Client {
         }
     }
 
+    /// Sends commands, and returns the replies that came, each with its time. After an error or a missing reply, the
+    /// next call opens a new connection.
     async fn ask_within(&mut self, lines: Vec<Words>, timeout_us: Option<u64>) -> Vec<(u64, Reply)> {
         while !self.is_connected {
             self.harness.wait(Action::Connect).await;
@@ -76,6 +82,7 @@ impl Client {
         }
     }
 
+    /// Records a command's outcome. A null reply to EXEC or BLPOP means that nothing was applied.
     fn end(&self, number: usize, command: &Command, mut outcome: Outcome) -> Result<(), Violation> {
         if matches!(&outcome, Outcome::Done(_, Some(reply)) if reply == "nil") {
             let mut shared = self.harness.shared();
@@ -106,7 +113,8 @@ impl Client {
             .all(|outcome| matches!(outcome, Outcome::Done(..))))
     }
 
-    /// Sends a pipeline whose writes are under ONCE, and then those that have run again.
+    /// Sends a pipeline whose writes are under ONCE. Then it resends those that have run, which must get the same
+    /// replies.
     pub(super) async fn pipeline_once(&mut self, set: KeySet, commands: &[Command]) -> Result<(), Violation> {
         let Some(id) = self.ask(words("once open")).await.map(|id| text(&id)) else {
             return Ok(());

@@ -1,4 +1,5 @@
-//! The commands of the cross-shard workload, and their translation into Redis arguments.
+//! The commands of the simulator's workload for cross-shard transactions, and their translation into Redis arguments.
+//! They use the ten keys of a `KeySet`, and a key's index decides its type.
 
 use std::ops::Range;
 
@@ -27,6 +28,7 @@ const LONG_BYTES: usize = 4_100;
 const RUN_ALL: &str = "local replies = {} for at, line in ipairs(ARGV) do local words = {} \
                        for word in line:gmatch('%S+') do words[#words + 1] = word end \
                        replies[at] = redis.pcall(unpack(words)) end return replies";
+/// The script of `Command::Follow`. Its arguments are the token and the names of the strings.
 const FOLLOW: &str =
     "return redis.call('append', ARGV[2 + redis.call('strlen', KEYS[1]) / #ARGV[1] % (#ARGV - 1)], ARGV[1])";
 

@@ -1,4 +1,6 @@
-//! Generates random commands for the cross-shard workload.
+//! Generates random commands for the simulator's workload for cross-shard transactions. A key is an index into a set
+//! of ten keys in several slots, and each write stores a unique *token*. A script that declares too few of its keys
+//! makes the server find the others as it runs.
 
 use std::ops::Range;
 
@@ -95,7 +97,7 @@ impl Draw {
         Command::Script(self.key(0..4), self.body())
     }
 
-    /// Reads and writes of one string in turn, enough of them to be gathered.
+    /// Reads and writes of one string in turn, enough of them that the server sends them to the shard as one request.
     pub(super) fn alternation(&mut self) -> Vec<Command> {
         let key = self.key(0..EXPIRING + 1);
         let pair = |_| [Command::Read(key), Command::Add(key, self.token())];

@@ -1,4 +1,5 @@
-//! Reads the wall clock of a slot's leader. Keys must expire by that clock (T5).
+//! Reads the simulated wall clock of a slot's leader. Keys must expire by that clock, also in a cross-shard
+//! transaction (T5). The client in `locks` reads it to check when its keys expire.
 //!
 //! Codes such as T5 name rules in `docs/internals/rules.md`.
 
@@ -7,7 +8,7 @@ use quorate_storage::ShardId;
 
 use crate::cluster::Cluster;
 
-/// How far a transaction's time may be ahead of the leader's clock, with a millisecond for each rounding.
+/// How far a transaction's time may be ahead of the leader's clock: the 10 ms of T5, and two for roundings.
 const AHEAD_MS_MAX: i64 = 12;
 
 /// The wall clock of a slot's leader at one moment.

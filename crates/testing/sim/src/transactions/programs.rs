@@ -1,5 +1,8 @@
-//! The client programs of the cross-shard workload: writers, readers, an operator who flushes and takes backups, and
-//! the final check.
+//! The simulated clients that test cross-shard transactions, as async programs: writers, readers, an operator who
+//! flushes and takes backups, and the final check of their history for strict serializability.
+//!
+//! All work on the current `KeySet`, a few keys in several slots. It is replaced now and then, so that each history
+//! stays short. `think` sleeps, and returns false once the faults have ended.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +16,12 @@ use super::harness::Harness;
 use super::serial::{self, Outcome};
 use crate::violation::Violation;
 
+/// Sends random commands: exactly once (ONCE), after WATCH, or in pipelines.
 pub(super) async fn writer(harness: Harness) -> Result<(), Violation> {
     let mut client = Client::new(&harness);
     while harness.think(harness.plan.think_us_max).await {
         if let Some(old) = harness.change_keys() {
-            // Long elements would make snapshots ever larger.
+            // Deletes the collections of the old key set, whose long elements would make snapshots ever larger.
             let mut commands = Command::reads();
             commands.push(Command::Del((LISTS.start..KEYS).collect()));
             client.once(old, &Command::Multi(commands)).await?;
@@ -69,7 +73,7 @@ pub(super) async fn writer(harness: Harness) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Reads in quick succession, to fall between the steps of a cross-shard batch.
+/// Reads in quick succession, to fall between the steps of a two-phase commit.
 pub(super) async fn reader(harness: Harness) -> Result<(), Violation> {
     let mut client = Client::new(&harness);
     while harness
@@ -81,7 +85,7 @@ pub(super) async fn reader(harness: Harness) -> Result<(), Violation> {
         .await
     {
         let reads = match harness.below(64) {
-            // Enough to be gathered, if they go to several shards.
+            // Enough that the server combines them into one request, if they go to several shards.
             0 => harness.draw(|draw| draw.single_reads(48)),
             1..8 => harness.draw(|draw| draw.single_reads(4)),
             8..22 => vec![harness.draw(Draw::read_only_script)],
@@ -92,7 +96,8 @@ pub(super) async fn reader(harness: Harness) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Takes backups, and flushes.
+/// Takes backups, and flushes. A backup is recorded as one transaction that reads all keys, so it must be a
+/// consistent snapshot.
 pub(super) async fn operator(harness: Harness) -> Result<(), Violation> {
     let (mut client, mut may_flush) = (Client::new(&harness), true);
     while harness.think(1_000_000).await {
@@ -147,6 +152,7 @@ async fn backup(client: &mut Client) -> Option<BTreeMap<Vec<u8>, Reply>> {
     Some(values)
 }
 
+/// Reads a backup page by page, from one *view* (snapshot) of each shard. `None` if a fault interrupts it.
 async fn records(client: &mut Client) -> Option<Vec<Record>> {
     let Reply::Array(views) = client.ask(words("quorate backup moment 0")).await? else {
         return None;

@@ -1,5 +1,8 @@
-//! Handles the answers to the key-value workload: checks that each request is answered once, and passes the answer to
-//! its key's checker.
+//! Handles the answers to the simulator's key-value workload: checks that each request is answered once, and passes
+//! the answer to its key's checker and to the `recorder` of the whole history.
+//!
+//! A request comes from a plain client, from the client library with its retries, or is a *probe*: a deliberate
+//! resend of an exactly-once write. A read's `floor` is the oldest version of its key that it may see.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Op};
@@ -212,12 +215,14 @@ impl Workload {
         self.recorder.led(now_us, shard, applied);
     }
 
-    /// Records that a session replaced the seed which identifies a client's write.
+    /// A write is found in the log by its random seed. Records that the server has replaced the client's seed with
+    /// its own.
     pub(crate) fn seed_replaced(&mut self, sent: u64, drawn: u64) {
         self.recorder.seed_replaced(sent, drawn);
     }
 
-    /// Records the writes of the gathered pipeline with this tag.
+    /// Records the writes of the *gathered pipeline* with this tag: commands that the server sends to their shard as
+    /// one request.
     pub(crate) fn gathered(&mut self, tag: Bytes, steps: Vec<Option<Op>>) {
         self.recorder.gathered(tag, steps);
     }

@@ -1,5 +1,5 @@
-//! The keys of the key-value workload. Each key has one usage pattern, which determines the commands that it gets and
-//! the checker for its answers.
+//! The keys of the simulator's key-value workload. Each key has one usage pattern, which determines the commands that
+//! it gets and the checker for its answers.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
@@ -15,14 +15,17 @@ use crate::rng::Rng;
 
 /// A key's usage pattern, with the state of its checker.
 pub(super) enum Use {
+    /// A string that is only appended to.
     List(List),
+    /// A number that is only incremented.
     Counter(Counter),
+    /// A string that is set to unique values, expired and deleted.
     Register(Register),
     /// Any command on strings. Only the final linearizability check sees the answers.
     Mixed,
     /// Any command on strings and collections. The answers are not checked.
     Anything,
-    /// A key group rather than a single key.
+    /// A *key group*, which is several keys with one hash tag, for collections and transactions.
     Group(Box<Group>),
 }
 
@@ -34,7 +37,8 @@ pub(super) struct Key {
     pub(super) order: ProgramOrder,
 }
 
-/// An operation as the key's checker sees it.
+/// An operation as the key's checker sees it. `floor` is the lowest version (length or value) that it may see, and a
+/// `u32` is the unique token that it writes.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Kind {
     Append(u32),
@@ -95,6 +99,8 @@ pub(super) fn keys_of(routes: &[ShardRoute], each: u64) -> Vec<Key> {
             }));
         }
     }
+    // Shard 0 is the controller's, and has no keys in production. Here it has two, which take the flushes and the
+    // commands that the checkers cannot follow.
     let zero = ShardId(0);
     for (name, history) in [("zero0", Use::Mixed), ("zero1", Use::Anything)] {
         keys.push(Key::new(name, Target::Shard(zero), zero, history));
@@ -113,8 +119,8 @@ impl Key {
         }
     }
 
-    /// The key to name in a status query for a write. Outside database 0 that is the empty key, whose slot those
-    /// databases use.
+    /// The key to name when asking whether an exactly-once write has run (ONCE STATUS). Outside database 0 that is
+    /// the empty key, whose slot those databases use.
     pub(super) fn settled(&self) -> Bytes {
         match &self.history {
             Use::Group(group) if group.database > 0 => Bytes::new(),

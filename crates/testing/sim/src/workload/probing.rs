@@ -1,4 +1,5 @@
-//! Schedules and sends the probes that `probes` defines: deliberate resends of answered writes.
+//! Schedules and sends the *probes* that `probes` defines. With a probe, a simulated client deliberately resends an
+//! exactly-once write whose outcome it knows, to check that the shard does not run it again.
 
 use bytes::Bytes;
 use quorate_client_core::Command;
@@ -12,8 +13,8 @@ use crate::cluster::{Asker, Node};
 use crate::violation::Violation;
 
 impl Workload {
-    /// Queues a probe. The client keeps `command` until the probe ends, so that the library does not acknowledge the
-    /// answer.
+    /// Queues a probe. The client keeps `command` until the probe ends, so that the client library does not
+    /// acknowledge the answer, which would let the shard forget it.
     pub(super) fn plan_probe(
         &mut self,
         client: usize,
@@ -23,7 +24,8 @@ impl Workload {
         command: Option<Command>,
     ) {
         let key = wanted.operation.key;
-        // Use a key in the same slot, or a split could separate it from the session's record.
+        // Some probes send another command under the same identity. Its key must be in the same slot, or a split
+        // could separate it from the session's record.
         let neighbour = match self.keys[key].settled() {
             // Databases other than 0 use the slot of the empty key.
             name if name.is_empty() => name,

@@ -1,5 +1,6 @@
-//! Generates commands on large collections, including commands that the checker's model does not cover. The replies are
-//! not checked. The oracles compare the resulting data between replicas and check its structure.
+//! Generates the simulated clients' commands on large collections, including commands that the checker's model does not
+//! cover. The replies are not checked. Instead, the simulator compares the resulting data between replicas, and checks
+//! its structure.
 
 use bytes::Bytes;
 use quorate_proto::{Op, Run};
@@ -31,6 +32,7 @@ pub(super) fn write(rng: &mut Rng, key: &Bytes) -> Op {
             keys: vec![key.clone(), neighbour],
             is_transaction: commands.len() > 1,
             commands,
+            // A WATCH with a made-up mark instead of one that the shard gave out.
             watched: if rng.one_in(20) {
                 vec![(key.clone(), 0)]
             } else {
@@ -87,7 +89,7 @@ fn command(rng: &mut Rng, key: &Bytes, neighbour: &Bytes) -> Vec<Bytes> {
     }
 }
 
-/// An array that sometimes needs several chunks.
+/// An array that is sometimes long enough to be stored in several chunks.
 fn json_array(rng: &mut Rng) -> Bytes {
     let texts = [(); 3].map(|()| "j".repeat(rng.range_log(1, 12_000) as usize));
     format!("{texts:?}").into()
