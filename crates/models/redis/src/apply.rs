@@ -1,4 +1,6 @@
-//! The entry point for writes: applies one operation from the Raft log to a shard's state.
+//! The entry point for writes: applies one operation from the Raft log to a shard's state. Every replica calls it for each
+//! committed write. A *row* is a key-value pair of the storage engine, and a *sweep* is an entry that removes expired keys
+//! or the rows of deleted values.
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 
@@ -100,7 +102,8 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
             Walk::advance(shard.txn, shard.generations, *pass, next.clone()).map(|()| Answer::Ok)
         }
         Op::Convert { database, key } => shard.convert_key(*database, key).map(|()| Answer::Ok),
-        // The session table stores this answer, which keeps the write in question from ever running.
+        // A client asks whether an exactly-once write has run, and it has not. The session table stores this answer, so
+        // that the write never will.
         Op::Settle { .. } | Op::SettleAt(_) => Ok(Answer::NeverRuns),
         Op::Flush
         | Op::CountKeys

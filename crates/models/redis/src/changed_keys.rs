@@ -1,4 +1,5 @@
-//! Finds the keys that a write has changed, for invalidating client-side caches (CLIENT TRACKING).
+//! Finds the keys that a write has changed, for invalidating client-side caches (CLIENT TRACKING). It is given the
+//! changed *rows*, which are key-value pairs of the storage engine.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -14,13 +15,15 @@ use crate::waits::{Changed, changed};
 ///
 /// Fails if the storage engine fails or holds corrupt data.
 pub fn changed_keys(txn: &Txn<'_>, space: Space, rows: &[Bytes]) -> Result<Option<Vec<Bytes>>, EngineError> {
+    // Rows of the databases 1 to 15 have a *generation* (a unique number) instead of a database number. Only the
+    // table of databases tells whether that generation is still in use.
     let is_unsharded = |row: &Bytes| row.first() == Some(&unsharded::KEY);
     let databases = rows
         .iter()
         .any(is_unsharded)
         .then(|| Databases::load(txn, space))
         .transpose()?;
-    // Script sources, and the keys of a flushed database that a sweep removes, belong to no database.
+    // Script sources, and the keys of a flushed database that garbage collection removes, belong to no database.
     let database_of = |row: &Bytes| {
         let generation = u64::from_be_bytes(*row.get(HEADER_BYTES..)?.first_chunk()?);
         let dedicated = Some(tags::of(generation)).filter(|tag| *tag > 0);

@@ -29,6 +29,7 @@ pub fn preload(txn: &mut Txn<'_>, space: Space, generations: &Generations, comma
             } if are_sets_blind => {}
             Op::Run(run) if are_sets_blind && is_mset(&run.commands) => {}
             Op::Sets { sets, .. } => keys.extend(sets.iter().map(|set| set.key).take(room)),
+            // Their keys may be in other databases.
             Op::RunIn(_) | Op::Convert { .. } => {}
             op => keys.extend(op.keys().map(|key| &key[..]).take(room)),
         }

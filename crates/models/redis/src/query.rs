@@ -1,4 +1,7 @@
-//! The entry point for reads: answers a query from a view of a shard's state.
+//! The entry point for reads: answers a query from a view (snapshot) of a shard's state.
+//!
+//! A read has two times: the wall clock, and the *shard's time*, which is the highest timestamp in its log. `Spaces`
+//! are the prefixes of the shard's keys in the storage engine.
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! Finds the slot that a request is routed by, and the keys that it names.
+//! Finds the slot that a request is routed by, and the keys that it names. An `Address` is a position in any of the
+//! cluster's key spaces; for Redis it is a slot.
 
 pub use quorate_proto::addressing::{
     has_several_slots, key_of_query, keys_of_query, longest_key, slot_of_op, slot_of_query, slots_of_op,

@@ -1,5 +1,6 @@
-//! Exactly-once writes: the session table of a shard, and the fingerprint by which a retried write is
-//! recognized.
+//! Exactly-once writes: the session table of a shard, and the fingerprint by which a retried write is recognized. A
+//! client numbers its writes within a *session*. The shard stores their answers in that table, and answers a retry from
+//! there. The table's code is re-exported from the common crate, and this file adds what is specific to Redis.
 
 pub use quorate_model_common::sessions::*;
 use quorate_proto::{Answer, Op, Outcome, Run, RunIn};

@@ -1,5 +1,6 @@
-//! The leader's support for blocking commands such as BLPOP: which keys a batch has changed, and whether a
-//! blocked command would now find something.
+//! The leader's support for blocking commands such as BLPOP: which keys a write has changed, and whether a blocked command
+//! would now find something. A `Wait` is a node's request to be told when that is so. A *row* is a key-value pair of the
+//! storage engine.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +63,7 @@ pub fn divide<G: Ord>(wait: &Wait, group_of: impl Fn(u16) -> G) -> Vec<(u16, Wai
             watched: Vec::new(),
             ..wait.run
         };
-        // The session's answer is stored in the slot of the first key.
+        // If the command is an exactly-once write, its answer is stored in the slot of the first key.
         let session = wait.session.filter(|_| positions[0] == 0);
         (
             slot,

@@ -1,4 +1,7 @@
 //! Restore: writes a page of backup records into a shard.
+//!
+//! A restore sends the pages through the Raft log, so every replica runs this. A *record* has a key's value, or a
+//! part of a large collection. The first record of a key replaces its old value, and the later ones add to it.
 
 use std::ops::Range;
 
@@ -31,6 +34,7 @@ pub fn load(keys: &mut Keys<'_, '_>, slots: &Range<u16>, page: &Bytes) -> Result
     let (sharded, mut count) = (keys.location, 0);
     let databases = keys.databases()?;
     for record in records {
+        // The rest of the page is for another shard. That includes a database which has moved to a shard of its own.
         if !slots.contains(&slot_of_record(&record)) || !databases.has(record.database) {
             break;
         }

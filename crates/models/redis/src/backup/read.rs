@@ -1,4 +1,5 @@
-//! Backup: reads the keys of a view as pages of records.
+//! Backup: reads the keys of a *view* (a snapshot of a shard's storage engine) as pages of records. A *record* has a key's
+//! value, or as much of a large collection as fits into the page. A *row* is one key-value pair of the engine.
 //!
 //! Databases 1 to 15 come first, since they belong to slot 0, and then database 0. So the slots of the
 //! records never decrease.
@@ -20,7 +21,7 @@ use crate::layout::{
 };
 use crate::txn::{Order, Txn};
 
-/// The rows at which a page ends.
+/// The most rows in a page, unless its first item alone has more.
 const PAGE_ROWS: usize = PAGE_ROWS_MAX / 4;
 
 /// Where a page begins.
@@ -46,6 +47,8 @@ impl Cursor {
     /// A cursor at the first key of the slots from `slot` on.
     #[must_use]
     pub fn first(slot: u16) -> Self {
+        // The shard of slot 0 begins with database 1. So does a shard that has only one of the other databases, whose range
+        // lies beyond the slots.
         Self::before(u8::from(slot == DATABASES_SLOT || slot >= SLOTS))
     }
 
@@ -113,6 +116,7 @@ pub fn page(
         if next.is_some() || from.database == 0 {
             break next;
         }
+        // After database 15 comes database 0.
         from = Cursor::before((from.database + 1) % DATABASES);
     };
     let records = records.into();
@@ -150,6 +154,7 @@ fn read_database(
             row: Some(row.clone()),
             element,
         };
+        // An expired key yields no record, but counts towards the page, which bounds the work.
         if stored.has_ended(keys.read_time()) || stored.has_no_field_left(keys.now_ms()) {
             if !taken.admit(1, value.len()) {
                 return Ok(Some(cursor(None)));

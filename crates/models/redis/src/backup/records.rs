@@ -1,4 +1,5 @@
-//! Decodes and validates the records of a backup.
+//! Decodes and validates the records of a backup, before a restore writes them. A *record* has a key's value, or a
+//! part of a large collection: `is_first` and `is_last` say which. A *page* is the records that one request carries.
 
 use bytes::Bytes;
 use quorate_proto::{Content, PAGE_ROWS_MAX, Record, limits};

@@ -1,5 +1,6 @@
-//! Reads single keys and single elements, and says which rows hold them. With this, a following export finds out what the
-//! changed rows of a shard mean, without reading whole collections.
+//! Reads single keys and single elements, and says which rows hold them. A *row* is a key-value pair of the storage engine,
+//! and a *view* is a snapshot of that. A *following export*, which keeps a Redis up to date with the cluster, uses this to
+//! find out what the changed rows of a shard mean, without reading whole collections.
 //!
 //! No clock is consulted: a key or field is present, with its deadline, until a log entry has expired it.
 
@@ -20,7 +21,8 @@ use crate::layout::{
 };
 use crate::txn::{Order, Txn};
 
-/// Where a shard stores the keys of a database. A flush, a swap, a merge or a move changes it.
+/// Where a shard stores the keys of a database: a prefix of engine keys, which begins with one of the shard's *spaces*. A
+/// flush, a swap, a merge or a move changes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyPrefix(Location);
 
@@ -207,8 +209,9 @@ impl KeyValue<'_> {
         })
     }
 
-    /// Passes `visitor` the elements of a large list that differ from those of an older version at the same positions. Leaves out,
-    /// and returns, the positions at which both have a row for each element. Such a row's name is its position, in big-endian order.
+    /// Passes `visitor` the elements of a large list that differ from those of an older version at the same positions. It
+    /// skips the positions at which both versions store one row per element, and returns their range, so that the caller
+    /// can compare those rows itself. Such a row's name is its position, in big-endian order.
     pub fn visit_changed_elements<E: From<EngineError>>(
         &self,
         old: &KeyValue<'_>,

@@ -24,7 +24,8 @@ impl Words for Args<'_> {
         self.0[at].clone()
     }
 
-    /// Replies are stored in exactly-once write sessions, so this conversion must not change.
+    /// Every replica stores the reply to an exactly-once write, and they must agree. So this conversion must not
+    /// change.
     fn quoted(&self, at: usize) -> Vec<u8> {
         String::from_utf8_lossy(&self.0[at]).into_owned().into()
     }

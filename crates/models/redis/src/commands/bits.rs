@@ -1,4 +1,9 @@
 //! Bitmap commands. Bit 0 is the highest bit of a string's first byte.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `hold` counts memory
+//! against the request's limit. Tests such as `follows_redis_8` select the command's *revision*, so that old log
+//! entries replay as before.
 
 pub(super) mod field;
 pub(super) mod scan;
@@ -222,7 +227,8 @@ fn combine(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) ->
         .map(Stored::string_len);
     let length = lengths.max().unwrap_or(0);
     keys.txn.hold(length)?;
-    // The sources are read piece by piece. A coordinator reads them whole, to fetch all their chunks at once.
+    // The sources are read piece by piece. The coordinator of a cross-shard transaction reads them whole, to fetch
+    // all their chunks at once.
     let piece_bytes = if keys.spans_shards {
         length.max(1)
     } else {

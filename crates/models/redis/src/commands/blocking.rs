@@ -3,6 +3,9 @@
 //!
 //! A log entry cannot wait. So the server blocks the client, and sends the command again when a key has
 //! changed.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
@@ -89,7 +92,8 @@ commands! {
 /// `None` for any other command, and if the arguments are invalid.
 #[must_use]
 pub fn timeout_ms(args: &[Bytes]) -> Option<u64> {
-    // A leader sees the command as it will be logged, with the mark of its revision.
+    // A leader sees the command as it will be logged. Its name may then end in a mark that selects a later version of
+    // its behavior.
     if args.first().is_some_and(|name| unmarked(name).len() < name.len()) {
         let mut sent = args.to_vec();
         unmark(&mut sent);

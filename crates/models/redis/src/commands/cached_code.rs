@@ -1,8 +1,14 @@
 //! The internal commands by which a node confirms the scripts and functions that it has cached, and fetches those that it
 //! lacks.
 //!
+//! The code itself is stored in the shard of slot 0. For functions a node also gets a *lease*, a time for which it may
+//! use its copies without asking again.
+//!
 //! The arguments are the number of names, the names, and the digests of the texts that the node has. A script's name is
 //! its digest. The reply has three values for each name: see [`Confirmed`].
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use std::collections::BTreeSet;
 

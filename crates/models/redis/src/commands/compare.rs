@@ -1,4 +1,7 @@
 //! Conditions on a string's value or digest (IFEQ and the like), and the commands DELEX, DELIFEQ and DIGEST.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use quorate_proto::ReplyWriter;
 use xxhash_rust::xxh3::xxh3_64;

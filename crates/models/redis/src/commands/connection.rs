@@ -1,4 +1,7 @@
 //! Commands without keys that can be part of a transaction or a script, such as PING and TIME.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use quorate_proto::{ReplyWriter, Token};
 

@@ -1,5 +1,9 @@
-//! Commands on whole databases, and between databases. Database 0 is sharded, so it can take part only at the
-//! cross-shard coordinator. So can a database with a dedicated shard, together with any other.
+//! Commands on whole databases, and between databases. Database 0 is sharded by slot. Databases 1 to 15 are in one
+//! shard, unless one has moved to a *dedicated* shard. A command that needs several shards runs at a *coordinator* of
+//! cross-shard transactions (`keys.spans_shards`), and a single shard refuses it.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use quorate_proto::ReplyWriter;
 
@@ -59,8 +63,8 @@ const NOT_ALL: Failure = Failure::new(
      heard of that shard",
 );
 const OUT_OF_RANGE: Failure = Failure::new("ERR DB index is out of range");
-/// The error of a command that cannot use the sharded database. Sessions store it, so it cannot change, and the client's
-/// node rewords it.
+/// The error of a command that cannot use the sharded database. Replicas store it as the answer to exactly-once writes,
+/// so it cannot change, and the client's node rewords it.
 pub const STORED_SPREAD: &str = "ERR one of the databases is spread over the cluster: it cannot be flushed in a \
                                  transaction, nor swapped, nor can a key go from it to another database or back";
 const SHARDED: Failure = Failure::new(STORED_SPREAD);
@@ -80,10 +84,12 @@ fn check_flush(args: &Args<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Fails unless the command runs at the coordinator.
 fn check_all_in_view(keys: &Keys<'_, '_>) -> Result<(), Failure> {
     if keys.spans_shards { Ok(()) } else { Err(SHARDED) }
 }
 
+/// Fails if this is a shard that lacks one of two different databases.
 fn check_reachable(keys: &Keys<'_, '_>, one: u8, other: u8) -> Done {
     if one != other && !keys.spans_shards && !keys.databases()?.has_all([one, other]) {
         return Err(DEDICATED.into());
@@ -108,7 +114,8 @@ fn flush_all(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) 
     if !keys.spans_shards {
         return flush_all_but(keys, 0, reply);
     }
-    // Goes on after a miss, so that one pass finds those of all databases.
+    // A flush fails if it reads a row that the coordinator has not fetched yet. The others are tried all the same, so
+    // that one round trip fetches for all.
     let flushes = (1..DATABASES).map(|database| keys.flush_database(database));
     flushes.fold(Ok(()), Result::and)?;
     keys.flush_sharded()?;
@@ -120,6 +127,8 @@ fn flush_the_rest(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWri
     flush_all_but(keys, args.int(1)? as u16, reply)
 }
 
+/// Flushes the databases that are here. `dedicated` has a bit for each database in a dedicated shard that the sender
+/// flushes itself. Fails if there is another such database.
 fn flush_all_but(keys: &mut Keys<'_, '_>, dedicated: u16, reply: &mut ReplyWriter) -> Done {
     if keys.databases()?.given_away().0 & !dedicated != 0 {
         return Err(NOT_ALL.into());

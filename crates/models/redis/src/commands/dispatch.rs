@@ -1,5 +1,9 @@
 //! Looks commands up by name and runs them.
 //!
+//! A *row* is a key-value pair of the storage engine, and also the unit of work. The *budget* limits the work and memory of
+//! a write. A command whose behavior has changed has *revisions*, and a mark after its name selects one, so that old log
+//! entries replay as before.
+//!
 //! Each command runs inside a savepoint of the transaction, so a handler may fail at any point: its changes
 //! are rolled back, and the failure becomes its reply.
 
@@ -18,8 +22,8 @@ use crate::layout::DATABASES;
 use crate::meter::Meter;
 use crate::text::integer;
 
-/// The work that a command counts as if it lists or counts keys. What it really reads depends on whether a replica has applied the
-/// entries before it in the same batch.
+/// The fixed work that is charged to a command which lists or counts keys. What it really reads cannot be charged, because
+/// that depends on whether a replica has applied the entries before it in the same batch.
 const LISTING_ROWS: u64 = 1 << 12;
 
 /// Runs commands atomically. A refused command does not stop the others.
@@ -29,6 +33,7 @@ const LISTING_ROWS: u64 = 1 << 12;
 /// As [`run`].
 pub fn run_all(keys: &mut Keys<'_, '_>, run: &Run) -> Result<Answer, Stop> {
     let mut reply = ReplyWriter::default();
+    // WATCH: the leader has put the hash of each watched key's value into the entry.
     for (key, fingerprint) in &run.watched {
         if keys.fingerprint(key)? != *fingerprint {
             reply.nil_array();
@@ -53,8 +58,8 @@ pub fn run_all(keys: &mut Keys<'_, '_>, run: &Run) -> Result<Answer, Stop> {
 ///
 /// # Errors
 ///
-/// [`Stop::Expired`] or [`Stop::Engine`], without a reply. A command that has missed an element at the
-/// coordinator is rolled back.
+/// [`Stop::Expired`] or [`Stop::Engine`], without a reply. At a coordinator of cross-shard transactions, a command that
+/// needs an element which is not fetched yet is rolled back.
 pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> Done {
     keys.expired.clear();
     let savepoint = keys.txn.savepoint();
@@ -67,6 +72,7 @@ pub fn run(keys: &mut Keys<'_, '_>, args: &[Bytes], reply: &mut ReplyWriter) -> 
         reply.error(Failure::UNKNOWN_COMMAND.text());
         return Ok(());
     };
+    // The leader appends arguments to some commands, such as the number of receivers to PUBLISH.
     let is_extended = spec.is_extended && args.len() > spec.arity.unsigned_abs() as usize;
     if !spec.arity_fits(args.len()) && !is_extended {
         reply.error(Failure::arity(spec.name).text());
@@ -153,7 +159,7 @@ pub(crate) fn pair_of_databases(selected: u8, args: &[Bytes]) -> Option<[u8; 2]>
     (pair[0] != pair[1] && pair.iter().all(|database| (1..DATABASES).contains(database))).then_some(pair)
 }
 
-/// The newest addition among those of these commands.
+/// The newest of the *additions* (sets of commands that a cluster version brought) to which these commands belong.
 pub(crate) fn newest_addition(run: &Run) -> Option<Addition> {
     let names = run.commands.iter().filter_map(|args| args.first());
     let additions = names.filter_map(|name| find(name)).map(|spec| spec.added);

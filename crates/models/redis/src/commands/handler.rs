@@ -1,4 +1,5 @@
-//! The signature of a command's implementation, and how one is called.
+//! The signature of a command's implementation, and how one is called. The most common commands have no function.
+//! They are parsed into a compact operation, their *short form*, and that runs instead.
 
 use quorate_proto::ReplyWriter;
 

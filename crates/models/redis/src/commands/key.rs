@@ -1,4 +1,8 @@
 //! Commands on keys of any type: DEL, EXPIRE, RENAME, COPY and the like.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `set_holds_reads(false)`
+//! stops counting what is read against the request's memory limit.
 
 use std::ops::Range;
 
@@ -354,8 +358,8 @@ fn copy(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     Ok(())
 }
 
-/// Whether COPY takes a collection's rows or pages as they are. That is the faster way, but it may scan the tombstones of all
-/// that were removed.
+/// Whether COPY duplicates a large collection's rows as they are, instead of adding each element anew. That is faster,
+/// unless the scan meets many tombstones of removed elements. Small collections and old encodings are never copied so.
 fn is_copied_in_bulk(keys: &mut Keys<'_, '_>, stored: &Stored) -> Result<bool, Stop> {
     let payload = &stored.payload;
     if generations_of(stored).next().is_none()
@@ -378,6 +382,7 @@ fn is_copied_in_bulk(keys: &mut Keys<'_, '_>, stored: &Stored) -> Result<bool, S
 
 /// Copies a value to the key `to` by adding each element anew. `slot` is the source key's slot.
 fn put_copy(keys: &mut Keys<'_, '_>, to: &[u8], slot: u16, stored: &Stored) -> Done {
+    // Only a large value has a *generation*, under which its elements have rows of their own.
     if generations_of(stored).next().is_none() {
         return keys.put_stored(to, stored);
     }

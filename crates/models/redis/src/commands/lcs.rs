@@ -1,4 +1,7 @@
 //! LCS: the longest common subsequence of two strings.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 mod table;
 

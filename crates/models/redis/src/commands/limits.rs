@@ -1,4 +1,8 @@
 //! Limits on how much work and memory a small request can cause on every replica.
+//!
+//! A reply's *allowance* lets it exceed the usual limit: for a script, or to make room for a key beside the longest value.
+//! A command's *revision* is the version of its behavior that its log entry asks for. Limits that came later apply only to
+//! later revisions, so that old entries replay as before.
 
 use std::collections::BTreeSet;
 
@@ -135,7 +139,8 @@ pub(super) fn check_field(field: &[u8], value: &[u8]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether the transaction has reached its write limit. All changes of a log entry are in memory at once.
+/// Whether the transaction has reached its write limit, which exists because all changes of a log entry are in memory at
+/// once. The limit is higher in a shard that uses the newer encodings of large keys.
 pub(super) fn has_written_too_much(keys: &mut Keys<'_, '_>) -> Result<bool, EngineError> {
     let bytes = keys.txn.meter.as_ref().map_or(0, Meter::bytes);
     let limits = limits::current();
@@ -153,10 +158,12 @@ pub(super) fn check_sources(bytes: usize) -> Result<(), Failure> {
     Ok(())
 }
 
+/// The most steps that one command may spend on matching a glob pattern.
 pub(super) const MATCH_STEPS_MAX: usize = 1 << 29;
 pub(super) const MATCH_TOO_LONG: Failure =
     Failure::new("ERR matching takes too long; use a simpler pattern or a lower COUNT");
 
+/// The most strings in the payload of a RESTORE.
 pub(super) const RESTORED_MAX: usize = 1 << 22;
 pub(super) const RESTORED_TOO_MANY: Failure = Failure::new("ERR the payload has more than 4194304 strings");
 

@@ -1,4 +1,9 @@
 //! List commands.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `hold` and
+//! `set_holds_reads` count memory against the request's limit. Tests such as `follows_redis_8_8` select the command's
+//! *revision*, so that old log entries replay as before.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;

@@ -1,5 +1,9 @@
 //! KEYS, SCAN and DBSIZE inside a transaction or a script. Otherwise a node serves them by asking
 //! the shards page by page.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. Tests such as
+//! `follows_redis_8` select the command's *revision*, so that old log entries replay as before.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ReplyWriter, ScanIn, ScanPosition};
@@ -55,7 +59,8 @@ pub(super) fn everything() -> ScanIn {
     }
 }
 
-/// Scans one page. Returns the next position, the keys, and their number.
+/// Scans one page. In database 0 only a coordinator of cross-shard transactions can (`spans_shards`). Returns the
+/// next position, the keys, and their number.
 pub(super) fn page(
     keys: &Keys<'_, '_>,
     asked: &ScanIn,

@@ -1,4 +1,8 @@
-//! MEMORY USAGE: the bytes of a key's rows in one replica, before compression.
+//! MEMORY USAGE: the bytes of a key's rows (key-value pairs of the storage engine) in one replica, before
+//! compression.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use quorate_proto::ReplyWriter;
 use quorate_storage::engine::EngineError;
@@ -27,7 +31,7 @@ commands! {
 }
 
 const SAMPLES_DEFAULT: usize = 5;
-/// This limit applies to `SAMPLES 0` too, because all shards of the worker wait meanwhile.
+/// This limit applies to `SAMPLES 0` too, because all shards on this thread wait meanwhile.
 const SAMPLES_MAX: usize = 10_000;
 const SAMPLED_BYTES_MAX: u64 = 4 << 20;
 

@@ -1,4 +1,8 @@
 //! OBJECT: the answers that a Redis with its default settings would give about a value.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. Tests such as
+//! `is_corrected` select the command's *revision*, so that old log entries replay as before.
 
 use quorate_proto::ReplyWriter;
 

@@ -1,5 +1,5 @@
-//! Reads a long reply in parts, so that it need not be in memory at once: HGETALL, HKEYS, HVALS, SMEMBERS and
-//! LRANGE.
+//! Reads a long reply in parts, so that it need not be in memory at once: HGETALL, HKEYS, HVALS, SMEMBERS and LRANGE.
+//! A shard calls `part` again and again on one snapshot, and the parts' RESP tokens together are the reply.
 
 use bytes::Bytes;
 use quorate_proto::{Query, Reply, ReplyWriter, Run};

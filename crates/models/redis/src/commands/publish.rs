@@ -1,5 +1,8 @@
 //! PUBLISH and SPUBLISH. They change no key, but go through the log, so that a message is delivered only if
 //! its entry is committed.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use bytes::Bytes;
 use quorate_proto::{Publication, ReplyWriter};

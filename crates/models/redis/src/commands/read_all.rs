@@ -1,5 +1,6 @@
-//! HGETALL, HKEYS, HVALS, SMEMBERS and LRANGE. Their replies can be long, so they are written in a way that
-//! can stop at a size limit and resume later.
+//! HGETALL, HKEYS, HVALS, SMEMBERS and LRANGE. Their replies can be long, so they are written in a way that can stop
+//! at a size limit and resume later. `whole` is their handler, and `parts.rs` calls `write` to get a long reply piece
+//! by piece. A *position* is an index in a list, or a scan cursor in a hash or set.
 
 use std::ops::Range;
 

@@ -1,5 +1,8 @@
 //! What the commands on hashes, sets and sorted sets share: the pages of HSCAN, SSCAN and ZSCAN, and random
 //! picks.
+//!
+//! `hold`, `release_reads` and `charge` count a command's memory and work against its limits. `is_corrected`, `is_extended`
+//! and `follows_redis_8` tell which version of its behavior it must have, so that old log entries replay as before.
 
 use std::collections::BTreeSet;
 
@@ -133,7 +136,8 @@ pub(super) fn pick(
     };
     if is_few {
         let mut seen = BTreeSet::new();
-        // Bounded, since members whose hashes are close together are rarely hit.
+        // The attempts are bounded, since members whose hashes are close together are rarely hit. If they do not suffice,
+        // the full scan below takes over.
         for _ in 0..4 * wanted {
             if let Some(member) = (members.random(keys)?).filter(|(member, _)| seen.insert(member.clone())) {
                 hold(keys, &member)?;

@@ -3,6 +3,9 @@
 //!
 //! A script from SCRIPT LOAD stays until SCRIPT FLUSH. Clients also rely on scripts that they have sent with
 //! EVAL, but some generate a new script for each call. So of those only the most recently used are kept.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Token};
@@ -52,6 +55,8 @@ commands! {
     }
 }
 
+/// The keys of the three hashes: scripts from SCRIPT LOAD, those recently sent with EVAL, and the older ones of
+/// those.
 const LOADED: &[u8] = b"loaded";
 const SEEN: &[u8] = b"seen";
 const SEEN_BEFORE: &[u8] = b"seen before";
@@ -70,6 +75,7 @@ pub(super) fn reply_to(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> 
     let spec = known
         .find(|spec| spec.name == name)
         .ok_or(Failure::UNKNOWN_COMMAND)?;
+    // A shard that is dedicated to one database does not have the hidden one.
     if spec.has_flag("write") && keys.databases()?.is_dedicated() {
         return Err(Failure::new(crate::layout::databases::REFUSAL).into());
     }
@@ -83,6 +89,7 @@ pub(super) fn reply_to(keys: &mut Keys<'_, '_>, name: &str, words: &[&[u8]]) -> 
     done.map(|()| reply.finish())
 }
 
+/// Looks a field up in these hashes, in order.
 pub(super) fn text_in(
     keys: &mut Keys<'_, '_>,
     hashes: &[&[u8]],
@@ -127,6 +134,7 @@ pub(crate) fn use_script(keys: &mut Keys<'_, '_>, digest: &[u8]) -> Result<Optio
     Ok(source)
 }
 
+/// Stores a script. `is_loaded` says that it comes from SCRIPT LOAD.
 pub(crate) fn keep_script(keys: &mut Keys<'_, '_>, digest: &[u8], source: &[u8], is_loaded: bool) -> Done {
     let hashes: &[&[u8]] = if is_loaded { &[LOADED] } else { &[SEEN, LOADED] };
     if is_in(keys, hashes, digest)? {

@@ -2,6 +2,11 @@
 //!
 //! Their effects are implemented once, in `ops`. This file parses the commands into the corresponding [`Op`]
 //! or [`Query`].
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `set_holds_reads(false)`
+//! stops counting what is read against the request's memory limit. Tests such as `is_corrected` select the command's
+//! *revision*, so that old log entries replay as before.
 
 pub(super) mod increment;
 pub(super) mod set_many;

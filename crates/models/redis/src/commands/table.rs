@@ -1,4 +1,7 @@
 //! The table of all commands that shards run, built from the declarations in each file.
+//!
+//! A command whose behavior has changed has several *revisions*, so that old log entries replay as before. A suffix
+//! of its name, the *mark*, selects a later one, and each mark has a table of its own.
 
 use std::sync::LazyLock;
 
@@ -97,7 +100,8 @@ pub fn find(name: &[u8]) -> Option<&'static Spec> {
     command(name).map(|command| &command.spec)
 }
 
-/// If the command of this name [announces](PipelineRole::Announces) work, a number that no other such command has.
+/// If the command of this name [announces](PipelineRole::Announces) work, as a push to a queue does, a number that no
+/// other such command has.
 ///
 /// # Panics
 ///

@@ -1,4 +1,5 @@
-//! What the conversions of all collections do around their step.
+//! A helper for the conversion of large keys from old encodings. A conversion takes many log entries, each of which
+//! does one bounded *step* on a collection.
 
 use quorate_storage::engine::EngineError;
 

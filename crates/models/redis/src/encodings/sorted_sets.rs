@@ -1,4 +1,6 @@
-//! Converts the legacy score index to a tree, in sorted sets and in the field deadlines of hashes.
+//! Converts the index by score from its old encoding to a tree, in large sorted sets. That includes the sorted set in
+//! which a hash keeps the deadlines of its fields. A shard's leader finds such keys with `is_old`, and proposes log
+//! entries that each apply one bounded `convert`.
 
 use quorate_storage::engine::EngineError;
 

@@ -1,5 +1,6 @@
-//! Converts collections to the encodings that keep reads away from tombstones: the incremental rehash of
-//! members, and the index of a stream.
+//! Converts large collections to the encodings that keep reads away from *tombstones*, which deletions leave in the
+//! LSM tree: the incremental rehash of members, and the index of a stream. A shard's leader finds such keys with
+//! `is_old`, and proposes log entries that each apply one bounded `convert`.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -30,7 +31,9 @@ pub(super) fn convert(keys: &mut Keys<'_, '_>, key: &[u8], stored: &Stored) -> R
     }
 }
 
-/// For each large part of a value, the payload from that part's header on.
+/// For each part of a value that has rows of its own, the payload from that part's header on. A header begins one
+/// byte before its *generation*, the number in the keys of those rows. Callers decode it with the dummy slot 0, as
+/// they read no rows.
 fn heads_of(stored: &Stored) -> impl Iterator<Item = Bytes> {
     generation_offsets(stored).map(|(at, _)| stored.payload.slice(at - 1..))
 }

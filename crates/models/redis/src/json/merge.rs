@@ -1,4 +1,5 @@
-//! JSON Merge Patch (RFC 7396).
+//! JSON Merge Patch (RFC 7396), for JSON.MERGE. It works on compact JSON text, without building a tree. A `Span` is a
+//! value's place in the document, and `Work` counts steps against the command's limit.
 
 use super::canonical::{Canonical, close};
 use super::edits::Edits;
@@ -11,7 +12,8 @@ use crate::error::{Done, Stop};
 /// The work of indexing and looking up one member of a patch, which is repeated for each target.
 const MEMBER_STEPS: usize = 128;
 
-/// The edits that merge a patch into some values of a document. Of nested ones, the inner comes first.
+/// The edits that merge a patch into some values of a document. If one target lies inside another, the inner one is
+/// patched first.
 pub(crate) fn merge_into_all(
     reader: &mut Reader<'_, '_, '_>,
     mut targets: Vec<Span>,

@@ -1,5 +1,6 @@
-//! The methods of [`Keys`] that matter only at the coordinator of cross-shard transactions, where each shard
-//! has its own time and all of database 0 is accessible.
+//! The methods of [`Keys`] that matter only at the coordinator of cross-shard transactions, where each shard has its
+//! own time and all of database 0 is accessible. The *coordinator* runs commands on copies of the shards' rows
+//! (key-value pairs of the storage engine). `self.clock` is `None` at a shard.
 //!
 //! Codes such as T6 name rules in `docs/internals/rules.md`.
 
@@ -52,7 +53,8 @@ impl Keys<'_, '_> {
             .map_or(self.now_ms(), |clock| clock.time_reply(self.now_ms()))
     }
 
-    /// The current space (a shard's row prefix) of database 0 at the coordinator.
+    /// The current space (row prefix) of database 0 at the coordinator. The fetched rows are in `FETCHED`, and each
+    /// flush switches to the next, empty space.
     pub(crate) fn sharded_space(&self) -> Result<Space, EngineError> {
         assert!(self.spans_shards, "a shard has only a part of database 0");
         Ok(flushed_to(self.txn.get(&prefix_of(FLUSHED, FETCHED))?.as_ref()))

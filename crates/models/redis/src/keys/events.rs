@@ -1,4 +1,5 @@
-//! Keyspace notifications: Redis's `notify-keyspace-events`.
+//! Keyspace notifications: Redis's `notify-keyspace-events`. Commands collect them in `Keys::publications`, next to
+//! the messages of PUBLISH.
 
 use bytes::Bytes;
 use quorate_proto::{KeyEvents, Publication};
@@ -80,8 +81,9 @@ impl Keys<'_, '_> {
         self.notify(Class::Expired, "expired", key);
     }
 
-    /// Publishes the events for the old value of a key that a blind write replaces. This must not change any
-    /// row: replicas learn of the setting at different times, and must still store the same bytes.
+    /// Publishes the events for the old value of a key that a *blind* write, which does not read the key, replaces.
+    /// This must not change any row: replicas learn of the setting at different times, and must still store the same
+    /// bytes.
     ///
     /// Returns whether the key is new, if an enabled event depends on that.
     #[inline]

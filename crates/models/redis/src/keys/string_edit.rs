@@ -1,5 +1,5 @@
-//! Changes parts of a string, for APPEND, SETRANGE, SETBIT and BITFIELD. In a chunked string only the
-//! affected chunks are rewritten.
+//! Changes parts of a string, for APPEND, SETRANGE, SETBIT and BITFIELD. A short string is stored in its key's value.
+//! A long one is stored in chunks, of which only the affected ones are rewritten.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -141,7 +141,7 @@ impl<'a> Edit<'a> {
     /// Ends an edit that has changed no byte. It counts as a write for WATCH only if the string has grown.
     pub(crate) fn finish_unchanged(self, keys: &mut Keys<'_, '_>, at: Bytes) -> Result<(), EngineError> {
         match (&self.body, self.old) {
-            // A write also moves a deadline to the entry's clock.
+            // The whole encoding is compared, because a write also records which clock the key's deadline goes by.
             (Body::Whole(encoded), Some(old)) if old.encode() == *encoded => {
                 keys.txn.spare(&at, encoded.len())
             }

@@ -1,5 +1,7 @@
-//! The header of a hash whose fields have deadlines. It summarizes those deadlines, so that expiry can be
-//! checked without reading any field.
+//! The header of a hash whose fields have deadlines. It summarizes those deadlines, so that expiry can be checked
+//! without reading any field. A *deadline* is an expiry time. Expired fields are hidden at once, and *sweeps* (log
+//! entries for garbage collection) remove them later. Those find the hash in the *expiry index*, which lists keys by
+//! deadline.
 
 use super::WITH_DEADLINES;
 
@@ -35,8 +37,8 @@ impl Default for FieldTimes {
 }
 
 impl FieldTimes {
-    /// Splits the payload of a hash with deadlines into its header, its encoded members and its encoded
-    /// sorted set.
+    /// Splits the payload of a hash with deadlines into its header, its encoded fields, and the encoded sorted set of
+    /// their deadlines.
     pub(crate) fn split(payload: &[u8]) -> Option<(Self, [&[u8]; 2])> {
         let (head, rest) = payload
             .strip_prefix(&[WITH_DEADLINES])?

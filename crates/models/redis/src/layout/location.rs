@@ -1,5 +1,6 @@
 //! Builds the engine keys of a database, so that callers need not care whether it is sharded (database 0) or
-//! unsharded (databases 1 to 15).
+//! unsharded (databases 1 to 15). A `Space` is the prefix of one shard's rows (key-value pairs) in the storage
+//! engine.
 
 use bytes::Bytes;
 use quorate_proto::ScanPosition;
@@ -22,7 +23,8 @@ pub(crate) enum Location {
 }
 
 impl Location {
-    /// At the coordinator, the [tag](tags) of a database that has a dedicated shard. Otherwise 0.
+    /// The [tag](tags) by which a coordinator of cross-shard transactions tells the rows of a database with a shard
+    /// of its own from those of the others. Otherwise 0.
     pub(crate) fn tag(self) -> u8 {
         match self {
             Location::Sharded(_) => 0,

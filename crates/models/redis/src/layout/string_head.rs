@@ -1,4 +1,5 @@
-//! The header of a chunked string, which is stored as its key's value.
+//! The header of a long string, which is stored as its key's value. The bytes are in *chunks* of a fixed size, each a
+//! row (key-value pair) of the storage engine.
 
 use super::location::Location;
 use super::{LARGE, VALUE_BYTES_MAX};
@@ -7,6 +8,7 @@ use super::{LARGE, VALUE_BYTES_MAX};
 /// copies and collects elements handles chunks too.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Head {
+    /// The unique number in the engine keys of its chunks.
     pub(crate) generation: u64,
     /// How many chunks were written, so that the key's value changes with any of them.
     pub(crate) writes: u64,

@@ -1,4 +1,5 @@
-//! EXPIRE, PERSIST and GETEX.
+//! Applies EXPIRE, PERSIST and GETEX. A key's *deadline* is its expiry time, and `at` is its key in the storage
+//! engine.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ExpireCondition, Expiry};
@@ -67,6 +68,7 @@ impl Keys<'_, '_> {
         let deadline = self.future_ms(expiry);
         match deadline {
             None => self.erase(key, at, stored),
+            // The stored bytes stay the same, but this still counts as a write for WATCH.
             _ if deadline == stored.deadline_ms && stored.clock == self.clock() => {
                 self.txn.touch(at, Some(stored.encode()));
             }

@@ -1,4 +1,5 @@
-//! INCRBY and INCRBYFLOAT. Both keep the key's deadline.
+//! Applies INCRBY and INCRBYFLOAT. Both keep the key's deadline (expiry time). A string that is stored in chunks is
+//! too long to be a number. `at` is the key's name in the storage engine.
 
 use std::io::Write as _;
 

@@ -1,4 +1,6 @@
-//! Reads one page of keys, for SCAN, KEYS and DBSIZE.
+//! Reads one page of keys, for SCAN, KEYS and DBSIZE. Keys are in the order of their *position*: slot, then hash. A
+//! *view* is a snapshot of the storage engine, and the *key counts* are statistics that a shard keeps so that it need
+//! not scan.
 
 use std::iter;
 
@@ -147,6 +149,7 @@ struct Page {
 impl Page {
     fn into_answer(mut self, next: Option<ScanPosition>) -> Answer {
         if self.tally.expiring > 0 {
+            // A page that only counts has no keys, so their place carries the statistics of expiry times.
             self.keys.push(self.tally.encode());
         }
         Answer::Page {

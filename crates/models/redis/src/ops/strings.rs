@@ -1,4 +1,5 @@
-//! SET and its variants, APPEND, SETRANGE and MSETNX.
+//! Applies SET and its variants, APPEND, SETRANGE and MSETNX. A key's *deadline* is its expiry time, and `at` is its
+//! key in the storage engine.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, CommandError, Expiry, SetCondition, SetExpiry};
@@ -11,9 +12,9 @@ use crate::layout::{EncodingLevel, Kind, Stored, WHOLE_BYTES_MAX, fits_value};
 const TOO_LONG: Answer = Answer::Error(CommandError::TooLong);
 
 impl Keys<'_, '_> {
-    /// The fast path for an unconditional SET: a blind write. It leaves any old entry in the expiry index for
-    /// a sweep to remove. If the shard may have large keys, it must read the old value after all, to discard
-    /// its elements.
+    /// The fast path for an unconditional SET: a blind write, which does not read the old value. It leaves any old
+    /// entry in the expiry index for garbage collection to remove. If the shard may have large keys, it must read the
+    /// old value after all, to discard its elements.
     ///
     /// `value` is a slice of `within`, so that a long value can share that buffer.
     #[inline(always)]
@@ -149,6 +150,7 @@ impl Keys<'_, '_> {
         }
     }
 
+    /// CAS. Answers 1 if it has set the key, 0 if the value differs, and -1 if the key is missing.
     pub(super) fn compare_and_set(
         &mut self,
         key: &[u8],

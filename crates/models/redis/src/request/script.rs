@@ -1,4 +1,5 @@
-//! The call of a script or function, as its client's node hands it to the shard or coordinator that runs it.
+//! The call of a script or function, as its client's node hands it to the shard or coordinator that runs it. A
+//! *coordinator* runs the requests whose keys are in several shards.
 
 use bytes::Bytes;
 
@@ -39,8 +40,8 @@ pub struct ScriptCall<'a> {
 }
 
 impl ScriptCall<'_> {
-    /// A flag in the first byte of `caller`: the node has not looked for the code, because it takes the selected database to
-    /// be in the shard that stores it.
+    /// A flag in the first byte of `caller`: the node has not looked for the code, because it believes that the selected
+    /// database is in the shard which stores all code.
     pub const EXPECTS_STORED_CODE: u8 = 8;
 
     /// A flag in the first byte of `caller`: the connection is prepared to send the call on to the coordinator.

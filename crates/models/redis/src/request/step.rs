@@ -1,4 +1,6 @@
-//! One step of a request: a client's command, the call of a script, or an internal operation.
+//! One step of a request: a client's command, the call of a script, or an internal operation. A request has several
+//! steps if it is a MULTI transaction. *Internal operations* are those that nodes ask of shards, and clients cannot
+//! send. *Words* are a command's name and arguments.
 
 use std::sync::Arc;
 
@@ -259,7 +261,8 @@ impl<'a> StepView<'a> {
         }
     }
 
-    /// Whether the step works on what the databases 1 to 15 share, so that it never goes to a dedicated shard.
+    /// Whether the step works on what the databases 1 to 15 share, so that it never goes to a shard which has only
+    /// one of them.
     #[must_use]
     pub fn is_common_to_databases(self) -> bool {
         self.is_on_stored_code() || self.spec().is_some_and(|spec| spec.is_common_to_databases)

@@ -18,7 +18,8 @@ impl CodeKind {
         }
     }
 
-    /// The read that confirms these cached names. `known` are the digests of the texts that need not be sent.
+    /// The read that asks whether the node's cached code for these names is still current. `known` are the digests of
+    /// the texts that need not be sent.
     pub fn request<'a>(self, names: &'a [Bytes], known: impl Iterator<Item = &'a Bytes>) -> ForwardBody {
         let count = Bytes::from(names.len().to_string());
         let args = [count].into_iter().chain(names.iter().chain(known).cloned());

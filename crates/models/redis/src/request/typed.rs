@@ -1,5 +1,8 @@
 //! A request as its client's node builds it. It says what is to be done and which data that needs, but not where.
 //!
+//! It later runs at a shard, or at a *coordinator* of cross-shard transactions. A *step* is one command or script call. A
+//! *mark* is the token that WATCH got for a key. A *session* stores the answers of a client's exactly-once writes.
+//!
 //! Codes such as S5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
@@ -54,7 +57,7 @@ pub enum Work {
     /// An atomic MSET or DEL whose keys are recorded one by one in the client's session (S5). A key without a value is
     /// deleted.
     Each(Vec<(Bytes, Option<Bytes>)>),
-    /// Makes all shards open a view of the same moment.
+    /// Makes all shards open a view (a snapshot of their data) of the same moment.
     Snapshot {
         /// The number of the listing that will read the views, or 0 for a backup.
         view: u64,

@@ -1,5 +1,6 @@
-//! The changed rows of a script or cross-shard transaction: their size limit, and their encoding in a log
-//! entry.
+//! The changed rows of a script or cross-shard transaction: their size limit, and their encoding in a log entry. Only a
+//! leader or a coordinator runs such a request, and replicas get these *effects*. A *row* is a key-value pair of the
+//! storage engine, and a *page* is a row that holds a node of a large collection's tree.
 //!
 //! The limit applies to what the client has changed. The overhead of the new encodings of large keys, mostly
 //! tree pages, has a separate allowance, so that whatever fitted with the old encodings still fits
@@ -65,7 +66,8 @@ impl SizeLimit {
         }
     }
 
-    /// Whether the changes fit, together with `sent` bytes of messages and replies.
+    /// Whether the changes fit, together with `sent` bytes of messages and replies. `upkeep_left` is what remains of an
+    /// allowance for deferrable work, such as rehashing. The part that was used raises the limits.
     pub(super) fn fits(&self, txn: &Txn<'_>, sent: usize, upkeep_left: usize) -> bool {
         let (held, limits) = (held_bytes(txn) + sent, limits::current());
         if held <= limits.value {

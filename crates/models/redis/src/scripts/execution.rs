@@ -1,5 +1,9 @@
 //! Runs the commands of a request that has scripts, each on a scratch transaction, and collects their effects.
 //!
+//! Only a shard's leader, or a *coordinator* of cross-shard transactions, runs scripts. The log gets their *effects*
+//! (`Ran`): the changed rows of the storage engine, the messages and the reply. A *gathered pipeline* is several commands
+//! of one connection in one request.
+//!
 //! Codes such as W5 name rules in `docs/internals/rules.md`.
 
 use std::sync::Arc;
@@ -59,6 +63,8 @@ pub fn run(
     } else {
         drop(txn);
     }
+    // The changed rows are too many for a log entry. Run the request again with its writes going to disk, and log the
+    // commands that it calls instead; see `calls`.
     if let Some(temporaries) = setting.temporaries
         && (effects.is_none() && !place.is_left || place.is_too_much)
         && !(setting.is_out_of_space && setting.adds_data.get())
@@ -101,7 +107,7 @@ pub fn run(
 }
 
 fn portable(slot: u16, changes: Vec<Change>, publications: Vec<Publication>, reply: Reply) -> Ran {
-    // Spaces differ between stores.
+    // The prefix of a shard's rows, its *space*, differs between stores.
     let portable = |(row, value): Change| (without_space(&row), value);
     Ran {
         slot,
@@ -152,7 +158,7 @@ pub fn read(
     Ok(Some(Read::Answer(Answer::Reply(reply))))
 }
 
-/// Runs commands if the verdicts on their watched keys allow it. `None` if they exceed the size limit or need
+/// Runs commands if their watched keys still have the hashes in `watched`. `None` if they exceed the size limit or need
 /// the coordinator; `txn` must then be dropped.
 pub(crate) fn run_on(
     txn: &mut Txn<'_>,
@@ -191,6 +197,7 @@ fn run_atomic(
     runner: &mut dyn Runner,
 ) -> Result<Option<(Reply, Vec<Publication>)>, EngineError> {
     let (mut publications, mut reply) = (Vec::new(), ReplyWriter::default());
+    // Whether this place has the stored scripts and functions, which are kept with the databases 1 to 15.
     let has_texts = place.database > 0 && !Databases::load(txn, setting.spaces.sessions)?.is_dedicated();
     let is_unchanged = |shard: &mut Shard<'_, '_>| {
         for (key, fingerprint) in verdicts {
@@ -206,7 +213,7 @@ fn run_atomic(
     };
     let may_run = verdicts.is_empty()
         || step(txn, &mut publications, setting, &mut watched, 0, is_unchanged)? == Ok(true);
-    // No call has removed the watched key that had expired, so replicas would not.
+    // The check has removed an expired key. Replicas would repeat only the recorded calls, and so would keep it.
     if place.recording.is_some() && txn.change_count() > 0 {
         return Ok(None);
     }
@@ -302,7 +309,8 @@ fn run_steps(
             (replies, publications) = (vec![reply], sent);
             break;
         }
-        // Writes wait for a pipeline. By itself, a read would be a job, and could reply in parts.
+        // Writes wait for a pipeline. A long read is better sent by itself: then it runs in the background, and can reply
+        // in parts.
         let is_read = setting.cluster_version >= Feature::OrderInShards.since()
             && gathered::is_plain_read(marker, words);
         let budgeted = Budgeted::waiting(txn, gathered::READ_ROWS_MAX);

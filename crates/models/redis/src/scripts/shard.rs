@@ -1,5 +1,9 @@
 //! What a running script sees of its shard, and what the shard needs of an interpreter.
 //!
+//! A script runs at a shard's leader, which replicates the changed rows (key-value pairs of the storage engine). If it
+//! needs keys of other shards, it *leaves*, and runs again at a *coordinator* of cross-shard transactions. A *round* is the
+//! scripts that a shard runs and proposes together.
+//!
 //! Codes such as A13 name rules in `docs/internals/rules.md`.
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -87,7 +91,7 @@ pub struct Setting<'a> {
     pub key_events: KeyEvents,
     /// The version of the cluster that is in force.
     pub cluster_version: u16,
-    /// What each request may use (A13).
+    /// The work and memory that each request may use (A13).
     pub budget: Budget,
     /// Set if a request that writes too many rows may be replicated by its [calls](super::calls) instead.
     pub temporaries: Option<&'a Temporaries>,
@@ -97,7 +101,7 @@ pub struct Setting<'a> {
     pub counts: &'a RefCell<KeyCounts>,
     /// Is set when a command runs that a full disk refuses, unless its script is aborted or has the flag `allow-oom`.
     pub adds_data: &'a Cell<bool>,
-    /// Whether such a request will be refused, so that it must not spill.
+    /// Whether such a request will be refused, so that it must not write temporary data to disk.
     pub is_out_of_space: bool,
     /// The keys on which clients are blocked; `None` if there are none.
     pub awaited: Option<Awaited<'a>>,

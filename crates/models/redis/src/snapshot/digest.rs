@@ -27,6 +27,7 @@ const SILENT_FROM: usize = 5;
 pub fn digest<V: View + ?Sized>(view: &V, spaces: impl Into<Spaces>) -> Result<u64, EngineError> {
     let spaces = spaces.into();
     let Spaces { data, sessions, .. } = spaces;
+    // Digests are compared across releases, so the order of these ranges must not change.
     let ranges = [
         own_keys(&spaces),
         session_range(sessions),
@@ -53,6 +54,7 @@ pub fn digest<V: View + ?Sized>(view: &V, spaces: impl Into<Spaces>) -> Result<u
         let mut pairs = 0u64;
         for pair in view.scan(&start, &end) {
             let (key, value) = pair?;
+            // The expiry index is not sorted by slot, so after a split it may have entries for keys of another shard.
             if kind == EXPIRY_AT && !split_expiry_key(&key).is_some_and(|(_, key)| is_own(&spaces, &key)) {
                 continue;
             }

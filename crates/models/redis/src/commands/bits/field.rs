@@ -1,4 +1,7 @@
 //! BITFIELD: integers of any width at any bit offset of a string.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use quorate_proto::ReplyWriter;
 

@@ -1,4 +1,8 @@
 //! BITCOUNT and BITPOS.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. Tests such as
+//! `follows_redis_8` select the command's *revision*, so that old log entries replay as before.
 
 use std::ops::Range;
 

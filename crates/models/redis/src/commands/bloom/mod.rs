@@ -1,4 +1,8 @@
 //! RedisBloom's commands that create filters, add items and test for them. `inspect` has those on a filter as a whole.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `look_ahead` only
+//! prefetches, for cross-shard transactions.
 
 pub(super) mod inspect;
 

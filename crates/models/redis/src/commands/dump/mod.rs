@@ -4,6 +4,10 @@
 //! ```text
 //! type:u8 value version:u16 checksum:u64
 //! ```
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. Tests such as
+//! `is_corrected` select the command's *revision*, so that old log entries replay as before.
 
 mod checksum;
 mod cursor;

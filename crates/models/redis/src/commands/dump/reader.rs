@@ -1,4 +1,9 @@
-//! Parses values in the RDB format: strings, lists, sets, sorted sets and hashes in all their encodings.
+//! Parses values in the RDB format: strings, lists, sets, sorted sets and hashes in all their encodings. RESTORE and the
+//! import of RDB files use it, so the input is untrusted.
+//!
+//! `fits_value` limits the length of each string. `may_unpack` limits what all compressed strings expand to. `Count` limits
+//! the number of strings and, in a RESTORE, their memory: that must stay within the *budget*, which is what one write may
+//! use.
 
 use bytes::Bytes;
 use quorate_proto::Field;
@@ -103,8 +108,11 @@ enum Length {
 pub struct Reader<I> {
     /// The input.
     pub from: I,
+    /// How many more bytes decompression may produce.
     may_unpack: u64,
+    /// The number and the memory of the strings read so far.
     count: Count,
+    /// Whether a string was skipped (*passed*) because it is too long to store. The value is then incomplete.
     has_passed: bool,
 }
 
@@ -134,8 +142,8 @@ impl<I: Input> Reader<I> {
         (!self.has_passed).then_some((self.count.strings, self.count.bytes))
     }
 
-    /// Calls `step` until it returns false, or has read as much as a command handles at once. Counts that against the budget.
-    /// `None` if `step` has failed.
+    /// Reads a *part* of a value: calls `step` until it returns false, or has read as much as a command holds in memory at
+    /// once. Counts that against the write's budget. `None` if `step` has failed.
     pub(super) fn read_part(
         &mut self,
         keys: &Keys<'_, '_>,
@@ -143,7 +151,9 @@ impl<I: Input> Reader<I> {
     ) -> Result<Option<()>, EngineError> {
         let (before, budget) = (self.count.memory_bytes as u64, keys.txn.budget());
         self.count.room_bytes = budget.map(|budget| budget.bytes.saturating_add(before));
-        // The pages of a tree depend on the parts, so an entry without a budget has only one.
+        // Log entries of old cluster versions have no budget, and read the whole value as one part. They must go on doing
+        // so, because the boundaries of the parts decide how the value's tree is divided into pages, which must be the same
+        // in every replay.
         let end = budget.map_or(u64::MAX, |_| before + keys.one_step_bytes());
         let read = loop {
             match step(self) {
@@ -174,6 +184,8 @@ impl<I: Input> Reader<I> {
 
     /// Adds the next piece to a value of [the encoding's type](kind_of).
     pub fn piece(&mut self, encoding: u8, into: &mut Value) -> Option<()> {
+        // The numbers are Redis's `RDB_TYPE_*`. Types 1 to 5 list their elements one by one, and the others pack them into
+        // strings. 14 and 18 are quicklists, with one piece for each node.
         match (encoding, into) {
             (0, Value::String(string)) => *string = self.string()?,
             (1, Value::List(all)) | (2, Value::Set(all)) => all.push(self.string()?),
@@ -220,6 +232,7 @@ impl<I: Input> Reader<I> {
         elements: fn(Bytes, &mut Count) -> Option<Vec<Bytes>>,
     ) -> Option<Vec<Bytes>> {
         let string = self.string()?;
+        // The string may be the empty stand-in for a skipped one, which would not parse.
         if self.has_passed {
             return Some(Vec::new());
         }
@@ -245,8 +258,9 @@ impl<I: Input> Reader<I> {
         self.count.add(string?)
     }
 
-    /// Reads a string that may be longer than a value, and takes its length from `bytes_left`. One that is longer than
-    /// that is skipped, and gives `Some(None)`.
+    /// Reads a string of a module's type: a JSON document, or a Bloom filter's bits, which may be longer than a value. So
+    /// the caller's `bytes_left` replaces the reader's own limits. The length is subtracted from it, and a string that does
+    /// not fit is skipped and gives `Some(None)`.
     pub(super) fn string_within(&mut self, bytes_left: &mut u64) -> Option<Option<Bytes>> {
         let (packed, length) = match self.length()? {
             Length::Count(length) => (None, length),

@@ -1,7 +1,9 @@
 //! Builds a string, list, set, sorted set or hash from the payload of a RESTORE.
 //!
-//! A short payload can hold millions of elements, which take many times its length in memory. So a large one is read twice, a
-//! part at a time: first to check it, and then to write it.
+//! A short payload can hold millions of elements, which take many times its length in memory. So a large one is read twice,
+//! a part at a time: first to check it, and then to write it. A *part* is as many elements as a command may hold in memory,
+//! and consists of *pieces*: single elements, or listpacks and the like. `release_reads` tells the write's memory limit
+//! that a part was dropped.
 
 use bytes::Bytes;
 
@@ -151,7 +153,8 @@ impl Parts {
 }
 
 impl Built {
-    /// Takes a whole value at once if it can be stored in buckets. Returns what is left of it.
+    /// Stores a whole set, sorted set or hash at once in *buckets* (engine rows of many members each), if it qualifies.
+    /// Returns an empty value then, and otherwise `whole`.
     fn take_in_buckets(
         &mut self,
         keys: &mut Keys<'_, '_>,

@@ -1,6 +1,8 @@
 //! Builds a stream from the payload of a RESTORE.
 //!
-//! The counters follow the entries, but must be known first. So if the entries are too many for memory, they are read twice.
+//! The counters follow the entries, but must be known first. So if the entries are too many for memory, they are read
+//! twice, a *part* (as many as fit) at a time. A *piece* is one item of a stream, such as an entry, a group, a consumer or
+//! a pending entry.
 
 use quorate_proto::limits;
 
@@ -164,6 +166,7 @@ impl Parts {
     fn add_others(mut self, keys: &mut Keys<'_, '_>, stream: &mut Stream) -> Done {
         self.others.sort_by_key(|(place, _)| *place);
         for (_, mut piece) in self.others {
+            // This encoding lacks a group's count of entries read, so it is derived.
             if self.encoding == OLD_ENCODING
                 && let Piece::Group { last_id, read, .. } = &mut piece
             {

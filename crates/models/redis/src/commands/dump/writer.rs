@@ -1,5 +1,5 @@
-//! Writes a value in the RDB format. It uses the plainest encoding of each type, which every Redis version
-//! can read.
+//! Writes a value in the RDB format, for DUMP and for RDB files. It uses the plainest encoding of each type, which
+//! every Redis version can read.
 
 use super::payload::{Drain, put_length, put_string};
 use super::reader::Value;
@@ -30,6 +30,8 @@ pub(super) fn write(keys: &Keys<'_, '_>, key: &[u8], stored: &Stored) -> Result<
     Ok(out)
 }
 
+/// Appends the value without its type byte. It calls `drain` after each element of a list, set, sorted set or hash,
+/// so that the caller can empty `out`.
 pub(super) fn put_value(
     keys: &Keys<'_, '_>,
     key: &[u8],

@@ -2,6 +2,9 @@
 //!
 //! A FUNCTION command arrives under one of three internal names. The next argument is [`TO_EACH_NODE`] or
 //! empty, and then comes the subcommand.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 mod stored;
 

@@ -1,4 +1,5 @@
-//! Storage of function libraries: three hashes in the hidden database of scripts.
+//! Stores the libraries of FUNCTION LOAD, as three ordinary hashes in a database that clients cannot select, and that
+//! also has the cached scripts. `call` and `reply_to` run a Redis command there.
 
 use bytes::Bytes;
 use quorate_proto::{Library, LibraryFunction, Reply, Token};
@@ -140,7 +141,7 @@ pub(crate) fn describe_function(
     Ok(Some((library.digest, is_read_only)))
 }
 
-/// A row, without its space, that is written whenever a library changes.
+/// The engine key of `CODES`, without the shard's prefix. Every change of a library writes it.
 pub(super) fn row_of_codes() -> Bytes {
     without_space(&location_of_scripts(Space(0)).data_key(CODES))
 }

@@ -1,4 +1,10 @@
-//! Geospatial commands. Places are members of a sorted set, whose scores are geohashes.
+//! Geospatial commands. Places are members of a sorted set, whose scores are geohashes. `search` has the searches,
+//! and `params` their options. `cell`, `area`, `polygon`, `distance` and `angle` have the geometry.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `look_ahead` only
+//! prefetches, for cross-shard transactions. Tests such as `follows_redis_8` select the command's *revision*, so that
+//! old log entries replay as before.
 
 mod angle;
 mod area;

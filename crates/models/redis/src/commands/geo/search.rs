@@ -1,4 +1,8 @@
 //! GEOSEARCH, GEORADIUS and their variants.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `hold` and
+//! `set_holds_reads` count memory against the request's limit.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;
@@ -100,7 +104,8 @@ fn lacks_store(args: &dyn Words, from: usize) -> bool {
 
 /// The memory of a place that was found, with its share of a list that grows and is sorted.
 const FOUND_BYTES: usize = 2 * size_of::<Found>();
-/// A search with COUNT drops the places that cannot be among the first once it has found twice as many as that, and as this.
+/// A search with COUNT bounds its memory: whenever it holds twice the greater of COUNT and this, it keeps only the first
+/// COUNT places.
 const PRUNED_FROM: usize = 256;
 
 /// A place that was found.
@@ -219,8 +224,8 @@ impl Params {
         Ok(found)
     }
 
-    /// Like [`Self::find`], but `None` if the places are many and can be stored in steps. Without COUNT, their order changes
-    /// only which rows hold the result.
+    /// Like [`Self::find`], but `None` if there are too many places to hold in memory, so that the caller must store them
+    /// as it finds them. Without COUNT, their order changes only which rows hold the result.
     fn find_in_one_step(
         &self,
         keys: &Keys<'_, '_>,

@@ -1,4 +1,8 @@
-//! The commands that set and read the deadlines of hash fields.
+//! The commands that set and read the *deadlines* (expiry times) of hash fields.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `look_ahead` only
+//! prefetches, for cross-shard transactions.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;

@@ -1,4 +1,10 @@
-//! The JSON commands that change nothing.
+//! The JSON commands that change nothing. A *legacy* path is one without `$`, and gets a single value instead of an
+//! array of matches. A `Span` is a match's place in the document's text, and an `Allowance` limits the command's
+//! work.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. Tests such as
+//! `follows_redis_8_8` select the command's *revision*, so that old log entries replay as before.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

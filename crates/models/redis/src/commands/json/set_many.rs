@@ -1,5 +1,9 @@
 //! JSON.MSET. As in RedisJSON, all paths refer to the documents as they were before the command. A change is skipped if
 //! an earlier one has removed its place, or has already added its member.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. Tests such as
+//! `follows_redis_8_8` select the command's *revision*, so that old log entries replay as before.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,4 +1,9 @@
-//! The JSON commands that change booleans, numbers, strings and arrays in place.
+//! The JSON commands that change booleans, numbers, strings and arrays in place. Each replaces ranges of the
+//! document's text (`Edits`) at the matches (`Span`s) of its path. A *legacy* path is one without `$`, and gets only
+//! the last result. An `Allowance` limits the command's work.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, Token};

@@ -1,4 +1,8 @@
-//! The JSON commands that set and remove values of any type.
+//! The JSON commands that set and remove values of any type. Each replaces ranges of the document's text (`Edits`) at
+//! the matches (`Span`s) of its path. An `Allowance` limits the command's work.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use bytes::Bytes;
 use quorate_proto::{ReplyWriter, SetCondition};
@@ -70,6 +74,7 @@ fn merge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     .answer(keys, args, reply)
 }
 
+/// Sets or merges a value at a path.
 pub(super) struct Setter {
     condition: SetCondition,
     merges: bool,
@@ -180,12 +185,12 @@ fn delete(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> 
     reply.length(matches.len() as u64);
     match matches[..] {
         [] => return Ok(()),
-        // In earlier revisions a filter can match a document that is a scalar.
+        // In old log entries a filter can match a document that is a scalar.
         [root] if root.depth == 0 => return delete_key(keys, key),
         _ => edits.remove(&matches),
     }
     let rewrite = document.edit(keys, edits, &mut allowance.on(keys.txn))?;
-    // As in Redis 8, and as for the other collections.
+    // A document that has become empty is deleted, as in Redis 8, and like the other collections.
     if rewrite.leaves_nothing() {
         return delete_key(keys, key);
     }

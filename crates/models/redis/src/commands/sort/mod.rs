@@ -1,4 +1,9 @@
-//! SORT and SORT_RO.
+//! SORT and SORT_RO. `pattern` has the patterns of BY and GET.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `hold` counts memory
+//! against the request's limit. Tests such as `follows_redis_8` select the command's *revision*, so that old log
+//! entries replay as before.
 
 mod pattern;
 
@@ -120,7 +125,8 @@ fn lacks_store(args: &dyn Words) -> bool {
     at >= args.count()
 }
 
-/// A pattern may name keys outside the slot of the sorted key.
+/// Which keys a SORT may use. A pattern may name keys outside the slot of the sorted key, which shows in that the
+/// options parse differently when they are confined to that slot.
 fn reach(words: &[Bytes]) -> Reach {
     let (args, slot) = (Args(words), words.get(1).map(|key| slot_of(key)));
     if Params::parse(&args, slot).err() == Params::parse(&args, None).err() {

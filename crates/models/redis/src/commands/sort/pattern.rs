@@ -67,6 +67,8 @@ impl Pattern {
             (Kind::String, None) => Ok(Some(keys.whole(&key, &stored)?)),
             (Kind::Hash, Some(field)) => {
                 let hash: Hash = keys.unpack(&key, &stored)?;
+                // In a cross-shard transaction the field may not be fetched yet. The command then runs again, and
+                // going on finds the other missing ones.
                 Ok(absent_if_missed(hash.get(keys, field))?)
             }
             _ => Ok(None),

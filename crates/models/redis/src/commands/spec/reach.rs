@@ -1,4 +1,5 @@
-//! Which keys a command may use besides those that it names.
+//! Which keys a command may use besides those that it names. A command's declaration says so, and that decides
+//! whether one shard can run it, or it needs a cross-shard transaction.
 
 use bytes::Bytes;
 

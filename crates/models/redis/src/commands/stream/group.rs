@@ -1,4 +1,9 @@
-//! XGROUP.
+//! XGROUP, which creates, changes and removes a stream's consumer groups and consumers. In this file, `read` is a
+//! group's count of entries read (ENTRIESREAD).
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. Tests such as
+//! `follows_redis_8` select the command's *revision*, so that old log entries replay as before.
 
 use quorate_proto::ReplyWriter;
 

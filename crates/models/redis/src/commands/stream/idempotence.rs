@@ -1,4 +1,8 @@
-//! Idempotent producers: the options IDMP and IDMPAUTO of XADD, and XCFGSET.
+//! Idempotent producers: the options IDMP and IDMPAUTO of XADD, and XCFGSET. A stream remembers each producer's
+//! recent messages, and answers a repeated one with the id of its first entry instead of adding another.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;

@@ -1,4 +1,8 @@
-//! XINFO.
+//! XINFO, which describes a stream, its consumer groups and their consumers.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. Tests such as
+//! `follows_redis_8` select the command's *revision*, so that old log entries replay as before.
 
 use quorate_proto::ReplyWriter;
 
@@ -118,7 +122,8 @@ fn put_progress(keys: &Keys<'_, '_>, stream: &Stream, group: &Group, reply: &mut
     let added = stream.history.added;
     let known = stream.added_through(group.last_id);
     let read = if keys.is_corrected() {
-        // The group's own count may have been written by the uncorrected XREADGROUP.
+        // The group's own count may have been written by the first revision of XREADGROUP, which got it wrong after
+        // trimming.
         known.or(group.read.filter(|_| stream.is_whole_after(group.last_id)))
     } else {
         group

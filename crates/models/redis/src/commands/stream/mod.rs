@@ -1,4 +1,9 @@
-//! Stream commands. This file has the helpers that they share.
+//! Stream commands. This file has the helpers that they share. `follows_redis_8` is false for commands in old log
+//! entries, which must replay with Redis 7.0's behavior.
+//!
+//! `entries` has the commands without consumer groups, and `trim`, `references` and `idempotence` their options.
+//! `read` has XREAD and XREADGROUP, `group` XGROUP, `pending` XACK and the claims, `release` XNACK, and `info` XINFO.
+//! `ids` parses ids, and `replay` serves the import of append-only files.
 
 pub(super) mod entries;
 pub(super) mod group;
@@ -130,7 +135,7 @@ fn consumer_or_new(
     Ok(found.unwrap_or_else(|| Consumer::new(group, name.clone(), keys.now_ms(), active_ms)))
 }
 
-/// The delivery count after one more delivery. XNACK's FATAL sets the greatest one, which stays.
+/// The delivery count after one more delivery. XNACK with FATAL sets the count to `i64::MAX`, where it stays.
 fn counted_up(keys: &Keys<'_, '_>, count: u64) -> u64 {
     count.wrapping_add((!keys.follows_redis_8() || count != i64::MAX.unsigned_abs()).into())
 }

@@ -1,4 +1,9 @@
 //! Entries that were delivered and are not acknowledged: XACK, XPENDING, XCLAIM and XAUTOCLAIM.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `look_ahead` only
+//! prefetches, for cross-shard transactions. Tests such as `follows_redis_8` select the command's *revision*, so that
+//! old log entries replay as before.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;

@@ -1,5 +1,10 @@
 //! XREAD and XREADGROUP. They never block here: the server runs them again when one of their keys has
 //! changed. So a read that finds nothing must not take anything; at most it records that its consumer was seen.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `look_ahead` only
+//! prefetches, for cross-shard transactions. Tests such as `is_corrected` select the command's *revision*, so that
+//! old log entries replay as before.
 
 use std::collections::BTreeSet;
 
@@ -387,7 +392,9 @@ fn read(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Do
     })?;
     let written = reply.len();
     let (streams, mut count) = (reply.open_keyed(), 0);
-    // A missed element leaves its stream half changed, so a key that is named twice is not served again.
+    // In a cross-shard transaction, serving fails at an element that is not fetched yet, and `try_each` goes on to
+    // find more of those. The failure leaves the stream half changed, so a key that is named twice is not served
+    // again.
     let mut failed = BTreeSet::new();
     try_each(names.iter().zip(positions), |(key, after)| {
         if !failed.contains(key) {

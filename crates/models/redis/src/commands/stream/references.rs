@@ -1,5 +1,9 @@
 //! Deleting entries with regard to consumer groups: XDELEX, XACKDEL, and the options KEEPREF, DELREF and
 //! ACKED, which XADD and XTRIM have too.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `look_ahead` only
+//! prefetches, for cross-shard transactions.
 
 use bytes::Bytes;
 use quorate_proto::ReplyWriter;

@@ -1,4 +1,8 @@
 //! XNACK: a consumer gives entries back. They stay pending without a consumer, and can be claimed at once.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `look_ahead` only
+//! prefetches, for cross-shard transactions.
 
 use quorate_proto::ReplyWriter;
 
@@ -19,7 +23,7 @@ commands! {
 
 struct Options {
     ids: Vec<Id>,
-    /// Makes the new delivery count of the old one.
+    /// Computes the new delivery count from the old one.
     mode: fn(u64) -> u64,
     /// A delivery count that overrides the mode's.
     count: Option<u64>,

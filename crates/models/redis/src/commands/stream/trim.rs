@@ -28,13 +28,14 @@ enum Keep {
 #[derive(Default)]
 pub(super) struct Trim {
     keep: Option<Keep>,
+    /// Whether the threshold has `~`.
     is_rough: bool,
     /// 0 is no limit.
     limit: Option<u64>,
     references: Option<References>,
 }
 
-/// The position of the first argument of XADD or XTRIM that is no option of Redis 7.0, nor one of `more`.
+/// The position of the first argument of XADD or XTRIM that is neither an option of Redis 7.0 nor one of `more`.
 fn end_of_options(args: &dyn Words, more: &[&str]) -> usize {
     let is_one = |at, options: &[&str]| options.iter().any(|option| args.is(at, option));
     let mut at = 2;
@@ -123,7 +124,8 @@ impl Trim {
         let (start, held) = (keys.txn.mark(), keys.txn.set_holds_reads(false));
         let count = self.remove(keys, stream)?;
         keys.txn.set_holds_reads(held);
-        // A trim that removes nothing can be repeated.
+        // Removed entries do not count against the write's limit on work, since each is removed only once. A trim
+        // that removes nothing could be repeated at will, so it does count.
         if count > 0 {
             keys.txn.waive(start);
         }

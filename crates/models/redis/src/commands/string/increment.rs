@@ -1,4 +1,7 @@
 //! INCREX: an increment within bounds that also sets the key's deadline, as a rate limiter needs it.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
 
 use bytes::Bytes;
 use quorate_proto::{Expiry, ReplyWriter};

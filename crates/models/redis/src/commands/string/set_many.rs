@@ -1,4 +1,8 @@
-//! MSETEX.
+//! MSETEX: sets several strings with one expiry time, optionally only if none or all of the keys exist.
+//!
+//! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
+//! `keys` is a transaction on the shard's data, which is rolled back if the handler fails. `set_holds_reads(false)`
+//! stops counting what is read against the request's memory limit.
 
 use quorate_proto::{Answer, Op, ReplyWriter, SetCondition};
 

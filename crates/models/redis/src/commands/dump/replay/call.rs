@@ -1,4 +1,5 @@
-//! Helpers for translating a logged command into commands that this crate has.
+//! Helpers for the import of a Redis append-only file, which translates each command in the file into commands that
+//! this crate has.
 
 use bytes::Bytes;
 use quorate_proto::{Reply, ReplyWriter, Token};

@@ -1,5 +1,5 @@
-//! Field deadlines in an AOF replay, during which no field may expire, not even for a command that runs with
-//! the real time.
+//! Replays the hash commands of a Redis append-only file (AOF) that is being imported. No field may expire during the
+//! replay, not even for a command that runs with the real time.
 //!
 //! So a deadline is stored as an extra field of its hash. That also makes it follow the key when that is
 //! renamed, copied, moved or deleted.
@@ -28,6 +28,8 @@ fn marked(field: &[u8]) -> Bytes {
     [MARK, field].concat().into()
 }
 
+/// Replays a command that sets or removes fields or their deadlines. `has_deadlines` becomes true with the first
+/// deadline. Until then there are no extra fields to remove.
 pub(super) fn run(keys: &mut Keys<'_, '_>, name: &str, args: Args<'_>, has_deadlines: &mut bool) -> Done {
     let key = args.get(1)?;
     let each = if matches!(name, "hset" | "hmset" | "hsetex") {
