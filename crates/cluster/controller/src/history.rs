@@ -1,5 +1,6 @@
 //! The history of configs. A config is a numbered version of the desired placement: the stores of each group, and the
-//! group of each shard.
+//! group of each shard. A *group* is a set of stores that shards are assigned to. The history is part of the
+//! controller's replicated state.
 
 use quorate_proto::{Config, Delta, GroupId};
 

@@ -1,8 +1,10 @@
-//! Creates on-demand key spaces, such as `raw` and `txn`, which a new cluster does not have (docs/adr/0019).
+//! The controller's part in creating key spaces on demand, such as TiKV's `raw` and `txn`, which a new cluster does not
+//! have (docs/adr/0019).
 //!
-//! A key space starts as a single shard. One log entry fixes that shard's id and replicas, and adds it to the config.
-//! Its stores are told to create it after each heartbeat, until the shard has reported. From then on it is a shard like
-//! any other.
+//! A key space starts as a single shard. One log entry fixes that shard's id and replicas, and adds it to the *config*,
+//! the desired placement of shards. Its stores are told to create it after each heartbeat, until the shard has reported.
+//! From then on it is a shard like any other. The `Overview` is what the controller's leader has learned from
+//! heartbeats.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! Automatic grouping by label: a store may name its store group, and the group is formed once enough stores have named
-//! it to hold all replicas of a shard.
+//! The controller's automatic grouping of stores by label. A *group* is a set of stores that shards are assigned to. A
+//! store may name its group in a label, and the group is formed once enough stores have named it to hold all replicas of a
+//! shard.
 //!
 //! This is evaluated only when a store joins or changes its label, so it never undoes an operator's later changes.
 
@@ -13,13 +14,13 @@ use crate::placement;
 use crate::state::Controller;
 
 impl Controller {
-    /// Entries that were logged before the switch to version 9 must still ignore the label.
+    /// Entries that were logged before the switch to cluster version 9 must still ignore the label.
     fn knows_named_groups(&self) -> bool {
         self.version() >= 9
     }
 
-    /// Refuses to admit a store that names a group until a new cluster's version is in the log, because it would end up in
-    /// the wrong group.
+    /// Refuses, for now, to admit a store that names a group while the cluster's version still ignores the label. That is
+    /// so in a new cluster until its version is in the log. The store would end up in the wrong group.
     pub(crate) fn precheck_named_group(&self, record: &StoreRecord) -> Result<(), CommandError> {
         if record.labels.contains_key(GROUP) && !self.knows_named_groups() {
             return Err(CommandError::NotHeardYet);

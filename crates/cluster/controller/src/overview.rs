@@ -1,5 +1,8 @@
 //! What the controller's leader knows of the cluster from heartbeats. It is not replicated: a new leader starts from
 //! nothing.
+//!
+//! It also runs the schedulers. They plan *operators* (moves, leader transfers, splits and merges), which reach the
+//! shards' leaders as *orders* in the answers to heartbeats. A *border* is where two shards meet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +43,7 @@ pub struct Overview {
     trends: Trends,
     /// The operations that have ended lately, or are impossible.
     journal: Journal,
-    /// The borders that operators want to have removed, and when each was last asked for.
+    /// The borders that administrators want to have removed, and when each was last asked for.
     merge_requests: BTreeMap<Address, u64>,
     /// The splits that have asked for ids lately: the shard, its version before the split, and when it asked.
     announced_splits: Vec<(ShardId, u64, u64)>,
@@ -142,8 +145,9 @@ impl Overview {
     /// Whether the span that `last` reports may have been split since. The split of a shard that the map lacks could be
     /// anywhere. One that has not shown after [`SETTLE_US`] is taken to be abandoned.
     ///
-    /// This misses slow splits, and those that an earlier leader has named. It is all that a cluster has until it knows
-    /// [`ConfirmedMerges`](quorate_proto::Feature::ConfirmedMerges), with which the shard itself has the last word.
+    /// This misses slow splits, and those that got their ids from an earlier leader. It is all that a cluster has until
+    /// it knows [`ConfirmedMerges`](quorate_proto::Feature::ConfirmedMerges), with which the shard itself has the last
+    /// word.
     pub(crate) fn may_have_split(&self, now_us: u64, last: &ShardHeartbeat) -> bool {
         self.announced_splits.iter().any(|(shard, version, asked_us)| {
             let is_here = *shard == last.shard || self.map.get(*shard).is_none();

@@ -1,5 +1,8 @@
-//! Validates placement commands and requests to merge, previews which shards they would move (a dry run), and lists the moves that are still
-//! outstanding.
+//! The controller's checks of placement commands and of requests to merge. It also previews which shards a command would
+//! move (a dry run), and lists the moves that are still outstanding.
+//!
+//! Placement commands change the *config*, which assigns stores to *groups* and shards to groups. The `Overview` is where
+//! shards really are, as the leader knows from heartbeats. A *border* is where two shards meet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +32,7 @@ impl Controller {
             }
         }
         match placement::change(self.history.newest(), command) {
-            // The command was sent again.
+            // A retry of a `Leave` that has already removed its groups.
             Err(CommandError::UnknownGroup) if self.is_done(command) => Ok(None),
             change => change,
         }

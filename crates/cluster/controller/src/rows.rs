@@ -1,4 +1,5 @@
-//! The rows in which the controller's state is stored.
+//! Encodes and decodes the *rows* (key-value pairs in shard 0) in which the state of the controller, Quorate's placement
+//! service, is stored. A *config* is a numbered version of the desired placement, and a *border* is where two shards meet.
 //!
 //! ```text
 //! 'a'  ->  a setting of releases up to 0.1.5, whether writes over several slots are atomic: version:u8 is_on:u8

@@ -1,4 +1,9 @@
-//! The lifecycle of stores: admission, registration at each start, draining and removal.
+//! The controller's side of the lifecycle of stores (nodes): admission, registration at each start, draining and
+//! removal.
+//!
+//! A `precheck_*` method runs only on the controller's leader, before it proposes a command, and may use what
+//! heartbeats have shown. The methods that take `rows` apply a command on every replica. A *group* is a set of stores
+//! that shards are assigned to.
 //!
 //! A store id belongs permanently to one *incarnation*, a random number chosen when the data directory is formatted. So
 //! a node with an empty disk cannot take the place of one that has voted (P7).

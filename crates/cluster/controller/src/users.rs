@@ -12,6 +12,8 @@ use crate::rows;
 use crate::state::Controller;
 
 impl Controller {
+    /// Applies change number `change`, which replaces the whole table. Answers the stored users if it is new or a
+    /// repetition of the last one, and Nil if another change has come first.
     pub(crate) fn set_users(&mut self, change: u64, table: &Bytes, rows: &mut RowChanges) -> Answer {
         // `change` may skip numbers, if the controller lost changes in a forced recovery that the stores still have.
         if change > self.users.edition.change {
@@ -27,8 +29,8 @@ impl Controller {
         Answer::Bulk(rows::users_value(&self.users))
     }
 
-    /// Creates a new edition of the users if a store has joined or was removed, since the stores' leases depend on who
-    /// counts towards a majority.
+    /// Creates a new edition of the users if a store has joined or was removed, since a store uses its copy only under
+    /// a lease, which depends on who counts towards a majority.
     pub(crate) fn update_user_stores(&mut self, rows: &mut RowChanges) {
         if self.users.edition.change > 0 && self.users.stores != self.current_stores() {
             self.users.stores = self.current_stores();

@@ -1,4 +1,5 @@
-//! Reports which shards would lose their majority if a zone failed.
+//! Reports which shards would lose their majority if a zone (a label of stores that are likely to fail together)
+//! failed.
 //!
 //! This considers only where replicas are placed, not whether they are up, so a restart does not change the answer.
 

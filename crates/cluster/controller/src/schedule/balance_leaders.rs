@@ -1,5 +1,6 @@
-//! The leader balancer: evens out the number of shards that each store leads. Load takes priority, and so does
-//! distance, so the numbers may stay unequal.
+//! The controller's leader balancer: evens out the number of shards that each store leads. `check` is called for each
+//! shard, and returns an `Operator`, the order for one transfer. Balancing the load takes priority, and so does keeping
+//! leaders near their followers and clients, so the numbers may stay unequal.
 
 use quorate_proto::{Reason, Task};
 use quorate_request::SLOTS;
@@ -22,7 +23,8 @@ pub(super) fn targets(view: &ClusterView, shard: &ShardView) -> impl Iterator<It
     members.map(|member| member.store).filter(can)
 }
 
-/// Whether a transfer to `to` neither undoes a recent one, nor gives a reason for another by load, distance or clients.
+/// Whether a transfer to `to` would last: it undoes no recent transfer, and gives the schedulers for load, distance and
+/// clients no reason to move the leader again.
 fn is_harmless(view: &ClusterView, load: &Load, shard: ShardId, shard_view: &ShardView, to: StoreId) -> bool {
     let (leader_us, follower_us) = work_of(view, shard_view);
     let keeps_work_even = load.group_of(view, shard).is_none_or(|group| {
@@ -56,7 +58,8 @@ pub(super) fn check(
         .filter(is_wanted)
         .min_by_key(|store| (load.leaders(*store), *store))?;
     // A new leader of the controller has to learn the whole cluster again, so that shard is not moved for balance.
-    // Neither is the one shard of a merged cluster: that would even out nothing, and may take it away from its clients.
+    // Neither is a shard into which the schedulers have merged all slots: that would even out nothing, and may take it
+    // away from its clients.
     let is_merged = !view.borders.removed.is_empty() && shard_view.span.slot_count() == SLOTS;
     let is_uneven = shard != CONTROLLER && !is_merged;
     (is_leaving || is_uneven).then_some(Operator {

@@ -1,10 +1,11 @@
-//! The measurements in the schedulers' view: sizes, loads, free space and distances. `trends` derives them from
-//! heartbeats.
+//! The measurements on which the controller's schedulers base moves, splits and merges of shards: sizes, loads, free
+//! space and distances. `trends` derives them from heartbeats.
 //!
 //! Until the cluster has switched to a version whose heartbeats report them, they all have their default values. The
 //! schedulers that use them then find nothing to do.
 //!
-//! Loads are *work*: the processor time that requests cost, in microseconds per second.
+//! Loads are *work*: the processor time that requests cost, in microseconds per second. A *border* is where two
+//! shards meet, and a *group* is the set of stores that a shard is assigned to.
 
 use std::collections::BTreeMap;
 

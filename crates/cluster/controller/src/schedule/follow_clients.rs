@@ -1,5 +1,6 @@
-//! Moves a shard's leadership to the store at which most of its commands arrive, which saves forwarding them (M10 in
-//! `docs/internals/rules.md`).
+//! The controller's scheduler that moves a shard's leadership to the store at which most of its commands arrive, which
+//! saves forwarding them (M10 in `docs/internals/rules.md`). `describe` finds that store from the samples of commands
+//! in heartbeats, and `check` orders the transfer.
 //!
 //! Redis Cluster clients connect to whichever store leads. So their commands count in the total, but for no store.
 
@@ -90,7 +91,8 @@ pub(super) fn describe(view: &mut ClusterView, traffic: &TrafficLog, capacity: &
             _ if of.span.is_empty() || of.span.key_space().is_some() => None,
             Some(own) if own.samples >= SAMPLES_MIN => own.favored(of.leader),
             Some(own) => all.favored(of.leader).filter(|store| own.share(*store) >= 0.5),
-            // Coordinators have no samples of their own either.
+            // A shard without samples, such as a coordinator of cross-shard transactions, goes by those of the whole
+            // cluster. It moves only if it has load.
             None => all
                 .favored(of.leader)
                 .filter(|store| *store == of.leader || of.figures.leader_us >= IDLE_US),

@@ -1,4 +1,5 @@
-//! Moves replicas off a disk before it is full (H5).
+//! The controller's scheduler that moves replicas off a disk before it is full (H5). It returns an `Operator`, the
+//! order for one move. The target is in the shard's *group*, the stores that it is assigned to.
 //!
 //! A full store refuses writes as a leader (H1), but as a follower it must go on storing what the others accept, until
 //! it cannot write its log. So its replicas leave while there is still time to copy them.

@@ -1,4 +1,6 @@
-//! Merges neighboring shards: those that are small and quiet, and those that an operator or `borders` has named.
+//! The controller's scheduler that merges neighboring shards: those that are small and *quiet* (have little load), and
+//! those whose common *border* is to be removed, by an administrator's request or because many commands cross it
+//! (`borders`). An `Operator` is the order for one move or merge.
 //!
 //! A merge needs both shards on the same stores, so the smaller one first moves to the stores of the larger.
 //!

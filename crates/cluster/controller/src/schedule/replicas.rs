@@ -1,4 +1,6 @@
-//! The replica checker: every shard has the right number of replicas, on stores of its store group that are up.
+//! The controller's scheduler for repairs: it sees that every shard has the right number of replicas, on stores that
+//! are up and in its *group* (the stores that it is assigned to). It returns an `Operator`, the order for one
+//! membership change. A *zone* is a set of stores that are likely to fail together.
 
 use quorate_proto::{Reason, Task};
 use quorate_storage::{ShardId, StoreId};
@@ -17,6 +19,7 @@ pub(super) fn check(
     shard_view: &ShardView,
 ) -> Option<Operator> {
     repair(view, load, shard, shard_view, |store| {
+        // For a repair it is enough that the replica just fits, with 0 margins to spare.
         load.usage.has_room(view, store, shard_view, 0)
     })
 }

@@ -1,4 +1,5 @@
-//! The zone scheduler: spreads a shard's replicas over the zones of its store group, as evenly as the stores allow.
+//! The controller's zone scheduler: spreads a shard's replicas over *zones* (sets of stores that are likely to fail
+//! together), as evenly as its *group* of stores allows. It returns an `Operator`, the order for one move.
 //!
 //! A replica moves only to a zone that has at least two fewer of the shard's replicas than its own. Each such move
 //! reduces the number of replica pairs that share a zone, and balancing never increases it, so the process terminates.

@@ -1,5 +1,8 @@
-//! What the controller's leader remembers of sizes and loads over time, and of its own recent changes. The schedulers
-//! get it as the figures of their view, and so need no memory of their own.
+//! What the controller's leader remembers of sizes and loads over time, and of its own recent changes. `describe` puts it
+//! into the schedulers' input (their *view*) before each run, so they need no memory of their own.
+//!
+//! *Work* is processor time in microseconds per second. An *operator* is a change that the schedulers have ordered, and a
+//! `Damper` imposes a growing pause between such changes.
 //!
 //! Shards are remembered by their spans (ranges of slots or keys), not by their ids. So the halves of a split and the result
 //! of a merge inherit what was known, and a new leader of a shard changes nothing.
@@ -322,7 +325,8 @@ impl Trends {
                 .work
                 .take([trend.last[0], trend.last[1]], passed_us, window_us);
         }
-        // After a split or a merge, an average covers only a few reports, and is too far off to be held.
+        // After a split or a merge, an average covers only a few reports, and is too inexact to be frozen as the figure of
+        // a steady load (see `averages`).
         let is_young = |trend: &mut ShardTrend| {
             (1..policy.load_window_us).contains(&trend.measured_us) && trend.last[0] >= IDLE_US
         };

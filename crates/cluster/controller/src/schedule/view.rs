@@ -1,4 +1,6 @@
-//! The schedulers' input: a snapshot of the cluster's stores and shards.
+//! The input of the controller's schedulers: a snapshot of the cluster's stores and shards. The schedulers plan
+//! *operators*: moves, leader transfers, splits and merges. A *border* is where two shards meet, and a *group* is a set
+//! of stores that shards are assigned to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,7 +128,7 @@ pub struct ClusterView {
     pub is_busy: bool,
     /// The distances between stores.
     pub round_trips_us: RoundTrips,
-    /// The borders that operators want to have removed.
+    /// The borders that administrators want to have removed.
     pub merge_requests: BTreeSet<Address>,
     /// The number of shards with which the cluster began.
     pub first_shards: u16,
