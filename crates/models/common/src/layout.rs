@@ -1,4 +1,6 @@
-//! The engine key layout that all models share. Every key begins with one byte for its kind, followed by a [`Space`].
+//! The engine key layout that all models share. Every key begins with one byte for its kind, followed by a [`Space`]. A
+//! *row* is a key-value pair of the storage engine. The *session table* stores the answers of exactly-once writes, so
+//! that a retry does not run again.
 //!
 //! Codes such as P5 name rules in `docs/internals/rules.md`.
 
@@ -167,7 +169,8 @@ pub fn control_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(CONTROL, space)
 }
 
-/// The spaces from this one on are staging spaces. A store allocates only those below it.
+/// The spaces from this one on are *staging spaces*, into which a Redis database is copied before it gets a shard of
+/// its own. A store allocates only those below it.
 pub const FIRST_STAGING_SPACE: Space = Space(1 << 31);
 
 const NUMBER_BITS: u32 = quorate_request::DATABASES.ilog2();

@@ -1,5 +1,5 @@
-//! The counters of a worker, which are exported as metrics, and the macro that declares them. The store, the controller and all
-//! data models count in this one table.
+//! The counters of a worker (event-loop thread), which are exported as metrics, and the macro that declares them. The
+//! store, the controller and all data models count in this one table.
 
 /// A counter as operators see it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,5 +1,6 @@
-//! What becomes of the session table when its shard splits or merges. A retry must find its answer in whichever shard has
-//! its key by then.
+//! What becomes of the *session table* when its shard splits or merges. The table stores the answers of exactly-once
+//! writes by client and sequence number, under a key prefix, its `Space`. A retry must find its answer in whichever shard
+//! has its key by then.
 //!
 //! Codes such as S2 name rules in `docs/internals/rules.md`.
 
@@ -141,7 +142,8 @@ pub fn unite(
         ..SessionTotals::default()
     };
     for (client, rows) in sessions {
-        // If one shard may have forgotten the session, a row would let the writes that ran there run again.
+        // If one shard may have expired the session, the merged table must not have it either. Otherwise the writes that
+        // ran in that shard would look new, and could run again.
         let is_forgotten = (0..2).any(|side| rows[side].is_none() && opened_ms(client) <= expired_ms[side]);
         let lowest = rows.iter().flatten().map(|row| row.lowest).max().unwrap_or(0);
         let mut held = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! The ordered index of a transaction's changes, for range scans.
+//! The ordered index of the changes in a `Txn` (a write batch that can be read), for range scans. The changes are a
+//! list of keys with new values, where `None` is a delete.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,7 @@ pub(super) struct Ordered {
 }
 
 impl Ordered {
+    /// Indexes the changes that were added since the last call.
     pub(super) fn catch_up(&mut self, changes: &[(Bytes, Option<Bytes>)]) {
         for (at, (key, value)) in changes.iter().enumerate().skip(self.known) {
             self.latest.insert(key.clone(), at);
@@ -26,6 +28,7 @@ impl Ordered {
         self.known = changes.len();
     }
 
+    /// Cuts a key that now has a value out of the deleted range that contains it, if any.
     pub(super) fn note_put(&mut self, key: &Bytes) {
         if let Some((_, end)) = self.deleted_ranges.range_mut::<Bytes, _>(..=key).next_back()
             && *key < *end

@@ -1,4 +1,5 @@
-//! The rows that a transaction has read from its view ahead of time. The view does not change, so they stay valid.
+//! The rows (key-value pairs) that a `Txn` has read ahead of time from its view of the storage engine, many keys
+//! together so that their CPU cache misses overlap. The view does not change, so they stay valid.
 
 use bytes::Bytes;
 use quorate_storage::engine::View;
@@ -30,7 +31,8 @@ impl Preloaded {
         view.peek(
             &Vec::from_iter(keys.iter().map(Vec::as_slice)),
             &mut |at, value| {
-                // A later read is then charged one row, as by the view.
+                // Only short values are kept. A read of one counts as one row of work, whether it comes from here or
+                // from the view.
                 if value.is_none_or(|value| value.len() < BYTES_PER_ROW) {
                     found.push((at, value.map(Bytes::copy_from_slice)));
                 }

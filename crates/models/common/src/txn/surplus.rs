@@ -1,5 +1,8 @@
 //! Implements [`View::surplus`] for a transaction: how much its changes add to the number of matching rows in a range.
 //! The result is cached and updated incrementally, so that asking after each write is not quadratic.
+//!
+//! Counting keys inside a transaction uses this, because stored counts lack its uncommitted changes. A row's *share*
+//! is -1, 0 or 1: whether it matches with the changes, minus whether it does without them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +21,7 @@ const KEPT_MAX: usize = 16;
 pub(super) struct Surplus {
     start: Vec<u8>,
     end: Vec<u8>,
+    /// Stands for the condition by which rows match. The result is valid only while it stays the same.
     version: [u64; 2],
     /// The number of changes that were already examined.
     known: usize,
