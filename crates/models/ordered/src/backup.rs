@@ -1,5 +1,5 @@
-//! Reads a raw shard piece by piece, for a backup. Transactional keys need no such support, since an ordinary scan at a
-//! fixed timestamp is consistent.
+//! Reads a shard of TiKV's `raw` key space piece by piece, for a backup: one column family after the other.
+//! Transactional keys need no such support, since an ordinary scan at a fixed timestamp is consistent.
 
 use bytes::Bytes;
 use quorate_model_common::txn::Order;
@@ -23,7 +23,7 @@ impl BackupCursor {
         [&[self.column as u8], &self.key[..]].concat().into()
     }
 
-    /// The inverse of [`BackupCursor::encode`]. No bytes are the start of a shard.
+    /// The inverse of [`BackupCursor::encode`]. Empty bytes mean the start of a shard.
     #[must_use]
     pub fn decode(bytes: &Bytes) -> Self {
         let column = Column::ALL

@@ -1,4 +1,5 @@
-//! Limits how much of a range one call processes. All replicas must stop at the same row, so changing these limits
+//! Limits how many rows (key-value pairs of the storage engine) one TiKV call on a range processes. The call returns
+//! the rest of the range, and its caller repeats it. All replicas must stop at the same row, so changing these limits
 //! needs a new cluster version (a `Feature`).
 
 /// The rows and bytes that a call may still process.

@@ -1,4 +1,4 @@
-//! The two ways in which a call fails: a deterministic refusal, or a local engine error.
+//! The two ways in which a call on TiKV's key spaces fails: a deterministic refusal, or a local engine error.
 
 use quorate_proto::ordered::{OrderedAnswer, OrderedError};
 use quorate_storage::engine::EngineError;

@@ -1,4 +1,6 @@
-//! Pagination and size limits for answers, in both key spaces.
+//! Pagination and size limits for the answers to TiKV calls, in the key spaces `raw` and `txn`. A call on a range
+//! reads only as many rows (key-value pairs of the storage engine) as its `Budget` allows, and returns the `rest` of
+//! the range. A *family* is one kind of row, like a column family.
 
 use bytes::Bytes;
 use quorate_model_common::txn::Order;

@@ -1,5 +1,8 @@
 //! MVCC garbage collection, and the deletion of whole ranges, in bounded steps.
 //!
+//! A key's *head* row has its lock and its newest version. A *mark* records a rollback, or a commit that cannot be
+//! found from the versions. No read is served below the *safe point*. `percolator/mod.rs` explains the protocol.
+//!
 //! The oldest rows of a key are removed first, so stopping between two steps never uncovers an overwritten value.
 
 use bytes::Bytes;

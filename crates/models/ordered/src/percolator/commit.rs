@@ -1,4 +1,6 @@
-//! The second phase of two-phase commit: turns a transaction's locks into versions.
+//! The second phase of Percolator's two-phase commit: turns a transaction's locks into versions. A `History` is the
+//! lock and the versions of one key, and an *ending* is a commit or rollback there. The *safe point* is the timestamp
+//! below which versions may have been garbage collected.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -30,6 +32,7 @@ pub(crate) fn commit(
         }
         match history.ending_of(txn, start_ts)? {
             Some(ending) if ending.commit_ts().is_some() => continue,
+            // The transaction was rolled back here.
             Some(_) => {}
             // Below the safe point, the transaction may have committed and its version been garbage collected.
             None => safe_point::check(txn, shard, start_ts)?,

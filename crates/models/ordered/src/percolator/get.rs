@@ -1,4 +1,6 @@
-//! Snapshot reads: gets and scans at a timestamp.
+//! Snapshot reads of TiKV's transactional keys (Percolator): gets and scans at a timestamp. A key's `History` is its
+//! lock and versions. Reads below the *safe point* are refused, because their versions may have been garbage
+//! collected.
 
 use bytes::Bytes;
 use quorate_proto::ordered::{Found, ReadAt, Scan};

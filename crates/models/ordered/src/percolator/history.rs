@@ -1,5 +1,9 @@
-//! All rows of one transactional key, and the operations that keep them consistent. The parent module describes the
-//! layout.
+//! All rows (key-value pairs of the storage engine) of one transactional key, and the operations that keep them
+//! consistent. The parent module describes the protocol, which is Percolator's, and the layout.
+//!
+//! The *head* row has the key's lock and its newest version. Older versions and long values have rows of their own. An
+//! *ending* is a transaction's commit or rollback at this key. A *mark* is a row for an ending that cannot be found
+//! from the versions.
 
 use std::collections::BTreeSet;
 
@@ -175,7 +179,7 @@ impl<'k> History<'k> {
     }
 
     /// Checks that the key's lock can be committed at `commit_ts`, which must be after both its start and the newest
-    /// version, and after the readers that have passed it.
+    /// version, and not below the `min_commit_ts` that readers have pushed it to.
     pub(super) fn check_commit(&self, commit_ts: u64) -> Result<(), OrderedError> {
         let start_ts = self.head.lock.as_ref().map(|lock| lock.start_ts);
         let last_ts = self.head.version.as_ref().map(|version| version.commit_ts);

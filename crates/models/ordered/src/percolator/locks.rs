@@ -1,4 +1,5 @@
-//! Finds the locks in a range through the lock index, without reading unlocked keys.
+//! Finds the locks of Percolator transactions in a range of keys, so that they can be resolved or removed. It reads the
+//! *lock index*, which maps each locked key to its transaction's start timestamp, and so skips unlocked keys.
 
 use bytes::Bytes;
 use quorate_model_common::layout::malformed;
@@ -11,6 +12,8 @@ use crate::rows::layout::Family;
 use crate::rows::record::Record;
 use crate::{Shard, page};
 
+/// Lists the locks of transactions that started at or before `max_ts`, and the range that is left. A `limit` of 0 means
+/// none.
 pub(crate) fn scan(view: &dyn View, shard: Shard<'_>, range: &KeyRange, max_ts: u64, limit: u32) -> Outcome {
     let (keys, mut rest) = find(view, shard, range, |start_ts| start_ts <= max_ts)?;
     let mut locks = Vec::new();

@@ -1,5 +1,6 @@
-//! Pessimistic locks, as for `SELECT ... FOR UPDATE`. They are taken before the prewrite, so that it cannot conflict.
-//! They carry no value, and block only writers.
+//! TiKV's pessimistic locks, as for `SELECT ... FOR UPDATE`. They are taken before the prewrite, so that it cannot
+//! conflict. They carry no value, and block only writers. A lock is refused if another transaction has ended at its
+//! key after `for_update_ts`, the timestamp at which the statement reads.
 //!
 //! Codes such as D2 name rules in `docs/internals/rules.md`.
 
@@ -48,6 +49,7 @@ pub(crate) fn lock(txn: &mut Txn<'_>, shard: Shard<'_>, call: &PessimisticLock) 
         }),
     )?;
     for history in histories {
+        // A delayed call must not replace its own transaction's prewrite, or a lock that it has taken since.
         let is_later = |lock: &Lock| lock.kind != LockKind::Pessimistic || lock.for_update_ts > for_update_ts;
         if history.lock_of(call.start_ts).is_some_and(is_later) {
             continue;

@@ -1,4 +1,6 @@
-//! The first phase of two-phase commit: checks for conflicts, then locks each key and stores its new value in the lock.
+//! The first phase of Percolator's two-phase commit: checks for conflicts, then locks each key and stores its new value
+//! in the lock. A `History` is the lock and the versions of one key. A mutation's *guard* says from which timestamp on
+//! other transactions conflict with it, and whether it expects a pessimistic lock.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! Lock resolution: commits or rolls back the remaining locks of transactions whose outcome is known from their primary
-//! keys.
+//! Lock resolution in Percolator: commits or rolls back the remaining locks of transactions whose outcome is known from
+//! their primary keys. Whoever meets such a lock, or collects garbage, looks the outcome up there and sends this call.
+//! A `History` is the lock and the versions of one key.
 
 use std::collections::BTreeMap;
 
