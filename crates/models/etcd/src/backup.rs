@@ -104,7 +104,8 @@ pub fn check_page(page: &BackupPage) -> Result<(), Error> {
     is_sound.then_some(()).ok_or(Error::Malformed)
 }
 
-/// Begins a restore if the step has the next number, and deletes some of the rows that the present restore has left.
+/// The first phase of a restore. Restores are numbered: this begins one if the step has the next number. It then deletes
+/// some of the key space's old rows, and is repeated until none is left.
 pub(crate) fn clear(
     txn: &mut Txn<'_>,
     rows: &Rows,
@@ -121,6 +122,7 @@ pub(crate) fn clear(
     Ok(state.clone())
 }
 
+/// The second phase of a restore: stores a page. The key space must have been cleared.
 pub(crate) fn load(
     txn: &mut Txn<'_>,
     rows: &Rows,
@@ -177,6 +179,7 @@ pub(crate) fn load_pairs(
     Ok(())
 }
 
+/// Ends a restore, and raises the revision. A step that is repeated or comes too early changes nothing.
 pub(crate) fn open(state: &mut State, step: &RestoreStep, stamp_ms: u64) -> Result<State, Stop> {
     if !state.is_restoring
         || state.import.is_some()

@@ -1,4 +1,4 @@
-//! The rules that a request must meet whatever is stored. They are checked before it is sent to the shard.
+//! The checks of an etcd request that do not depend on stored data. They run before it is sent to the shard.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Why a call is refused.
+//! Why a call of etcd's API is refused.
 
 use quorate_storage::engine::EngineError;
 

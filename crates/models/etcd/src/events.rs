@@ -1,4 +1,9 @@
-//! Reads the history of changes. A watch is nothing but a cursor into it, so no event can be lost on its way.
+//! Reads the history of changes of an etcd key space, a page at a time. A watch is nothing but a cursor into it, so no
+//! event can be lost on its way.
+//!
+//! The cursor is an `EventId`: a revision, and a position among its events. A compaction only records a revision, and a
+//! *sweep* removes the older events later. A query that `follows` keeps up with the writes, and may read events until the
+//! sweep has removed them.
 
 use std::ops::Range;
 
@@ -14,7 +19,7 @@ use crate::rows::{Change, EventId, Record, Rows};
 
 /// What looking at an event counts towards the size of a page. It bounds the work for a watch that matches few keys.
 const SCAN_BYTES: usize = 64;
-/// So many keys and versions of a watch are looked at even if it is only one revision behind, which may be a long one.
+/// `few_changes` may always look at this many keys and versions, because even a single revision may have very many events.
 const LOOKUPS_MIN: usize = 16;
 
 type Changes<'a> = Box<dyn Iterator<Item = Result<(EventId, Change), EngineError>> + 'a>;

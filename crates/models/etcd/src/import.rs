@@ -29,6 +29,9 @@ impl State {
     }
 }
 
+/// Applies one step of an importer. `run` identifies the importer's process, which numbers its steps. `next_key` is where
+/// the copy goes on, and is empty once that is complete. `position` counts the events so far of a revision that came in
+/// several steps.
 pub(crate) fn step(
     txn: &mut Txn<'_>,
     rows: &Rows,
@@ -159,7 +162,8 @@ fn replay(
     Ok(position + 1)
 }
 
-/// The leases were listed after the last event. So one that a key has and the list lacks has ended since, and expires here too.
+/// Gives the shortest TTL to each lease that a key has but that was not imported. The source's leases were listed after the
+/// last event, so such a lease has ended there since, and must expire here too.
 fn add_ended_leases(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result<(), Stop> {
     let mut from_id = Some(0);
     while let Some(id) = from_id

@@ -1,4 +1,5 @@
-//! Creates and deletes key spaces.
+//! Creates and deletes etcd key spaces. Each looks like an etcd of its own, and has a name; the default one's is empty.
+//! `State` is its metadata row, and `Rows` builds the engine keys of all its rows.
 //!
 //! A deletion takes effect at once, and the shard's leader then purges the rows in small log entries. Only after that can the
 //! name be used again. The new key space has another id, so calls that name the old one's are refused.
@@ -38,7 +39,8 @@ impl State {
         }
     }
 
-    /// Whether a forced recovery has left the key space without keys and leases, and nobody has written to it since.
+    /// Whether a forced recovery (after its shard lost its majority) has left the key space without keys and leases, and
+    /// nobody has written to it since.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.revision == self.recovered_at && self.used_bytes() == 0

@@ -1,5 +1,5 @@
-//! The optional limit on a key space's size. A full key space takes no puts and no new leases, until deletes and a
-//! compaction have made room.
+//! The optional limit on the size of an etcd key space. A full key space takes no puts and no new leases, until deletes and
+//! a compaction have made room.
 
 use crate::error::Error;
 use crate::messages::etcd::PutRequest;
@@ -13,7 +13,8 @@ const VERSION_BYTES: u64 = 64;
 /// Kubernetes writes a revision to this key before each compaction, and does not compact if that fails.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 const REVISION_DIGITS_MAX: usize = 20;
-/// The room for that key beyond twice the quota, which the tombstones of deletes can reach. It exceeds the largest request.
+/// That key may be written until the key space has twice its quota and this much more. Deletes alone can double the size,
+/// by their tombstones, and this reserve exceeds the largest request.
 const COMPACTION_RESERVE_BYTES: u64 = 32 << 20;
 
 impl State {
@@ -29,8 +30,8 @@ impl State {
         self.quota_bytes > 0 && self.used_bytes() >= self.quota_bytes
     }
 
-    /// What the put of this revision counts besides its key and value. Versions that were stored under another rule count
-    /// nothing more, so that no upgrade and no restore fills a key space.
+    /// What the put of this revision counts besides its key and value. Only revisions from `overhead_from` on count
+    /// anything, and none if that is 0, so that no upgrade and no restore fills a key space.
     pub(crate) fn overhead_at(&self, revision: i64) -> u64 {
         if (1..=revision).contains(&self.overhead_from) {
             VERSION_BYTES

@@ -1,7 +1,9 @@
-//! Transactions: comparisons that choose between two lists of operations, which may be transactions again.
+//! etcd's transactions: comparisons that choose between two lists of operations, which may be transactions again.
 //!
 //! As in etcd, all comparisons and all checks of the chosen operations see the state before the transaction, even nested
-//! ones. Only then do the operations run, and each sees the changes of those before it.
+//! ones. Only then do the operations run, and each sees the changes of those before it. A *verdict* is whether a
+//! transaction's comparisons held. `Room` is the space left in the response, and the *budget* limits a write's memory
+//! and work.
 
 use std::cmp::Ordering;
 
@@ -357,7 +359,8 @@ impl Running<'_, '_> {
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Stop> {
         let rows = self.writer.rows;
         let (mut from, mut deleted, mut prev_kvs) = (Some(delete.key.to_vec()), 0_i64, Vec::new());
-        // The room of the response bounds the keys, and a call that lacks it should fail before it has written much.
+        // With `prev_kv`, the limit on the response already bounds the keys. They are then all read first, so that a
+        // call which exceeds it fails before it has written much.
         let step = if delete.prev_kv {
             usize::MAX
         } else {
@@ -367,7 +370,8 @@ impl Running<'_, '_> {
             let (view, mut doomed) = (&*self.writer.txn, Vec::new());
             for found in live(view, rows, Keys::of(&first, &delete.range_end), 0, false).take(step) {
                 let (key, record) = found?;
-                // Entries without a budget were applied in memory, and so had this limit.
+                // Log entries of old cluster versions have no budget. They were applied in memory, and must keep that
+                // limit.
                 self.deleted_bytes += DELETE_BYTES + 4 * key.len();
                 if self.deleted_bytes > limits::current().sources && view.budget().is_none() {
                     return Err(Error::WriteTooLarge.into());

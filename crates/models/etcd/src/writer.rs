@@ -1,4 +1,6 @@
 //! Writes the puts and deletes that make up one revision of an etcd key space, with the events that watches read.
+//! Each change stores a version of its key (a `Record` and the value) and an event, and updates the key space's
+//! `State`.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -29,7 +31,7 @@ impl<'a, 'b> Writer<'a, 'b> {
         Self::at(txn, rows, state, 0)
     }
 
-    /// Goes on with the present revision after so many changes, or begins the next one if that is 0.
+    /// Continues the present revision, which has `position` changes so far. With 0, begins the next revision.
     pub(crate) fn at(txn: &'a mut Txn<'b>, rows: &'a Rows, state: &'a mut State, position: u32) -> Self {
         let next = EventId {
             revision: state.revision + i64::from(position == 0),
