@@ -1,4 +1,6 @@
-//! The interpreter: a long-lived Lua state that runs one script after another, and caches their compiled code.
+//! The interpreter: a long-lived Lua state that runs one script after another, and caches their compiled code. A script
+//! that exceeds its limit on time or memory is *cut off*: aborted in a way that it cannot catch. A *library* is the code
+//! of FUNCTION LOAD, and a `Slot` is a value that the state keeps for Rust.
 
 use std::cell::Cell;
 use std::fmt;
@@ -72,7 +74,7 @@ impl Interpreter {
         }
     }
 
-    /// Makes large scripts claim their memory before they use it.
+    /// Makes large scripts claim their memory from the node before they use it.
     #[must_use]
     pub fn claiming(self, claim_memory: ClaimMemory) -> Self {
         Self {
@@ -194,6 +196,7 @@ impl Interpreter {
         })
     }
 
+    /// Runs `work` in the Lua state with fresh limits, and tidies up afterwards. `host` executes Redis commands.
     fn enter<T>(
         &mut self,
         host: &mut Host<'_>,

@@ -1,4 +1,6 @@
-//! Replacements for Lua's global functions, which respect read-only tables and the script's budget.
+//! Replacements for Lua's global functions, which respect read-only tables and the script's budget. The *budget* is
+//! its limit on time and memory. A read-only table is an empty proxy, and `contents` gives the stack index of the
+//! real one. As in Lua's C API, numbers are stack indexes, and a function returns how many results it has pushed.
 
 use crate::budget::Buffer;
 use crate::raise::{Done, Raise, Returned};
@@ -219,6 +221,7 @@ fn collectgarbage(stack: &mut Stack<'_>) -> Returned {
     };
     match option {
         b"collect" => {
+            // A full collection is slow, so it is charged as much as anything can be.
             stack.budget().spend_bytes(usize::MAX)?;
             stack.collect();
             stack.return_number(0.0)

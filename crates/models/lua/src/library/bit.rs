@@ -1,4 +1,4 @@
-//! `bit`: operations on 32 bits, with signed results.
+//! The Lua library `bit`, which Redis gives to scripts: operations on 32 bits, with signed results.
 
 use crate::raise::{Done, Returned};
 use crate::vm::Stack;

@@ -1,4 +1,5 @@
-//! The `redis` library: `redis.call`, and the script's other access to the server.
+//! The `redis` library of Lua scripts: `redis.call`, and the script's other access to the server. As in Lua's C API,
+//! a function returns how many results it has pushed. `Raise::Top` raises the value on top of the stack as an error.
 
 use bytes::Bytes;
 use quorate_proto::{REDIS_VERSION, Resp, double};
@@ -21,7 +22,8 @@ const CONSTANTS: [(&str, u32); 9] = [
     ("REPL_REPLICA", 2),
     ("REPL_ALL", 3),
 ];
-/// The steps charged for a command. Commands can be slow, so this makes `must_stop` be polled after every few.
+/// The steps charged for a command. The script's time limit is checked once every so many steps. Commands can be
+/// slow, so this has it checked after every few.
 const STEPS_PER_COMMAND: usize = 128;
 
 pub(super) fn open(stack: &mut Stack<'_>, library: i32) -> Done {

@@ -1,4 +1,6 @@
-//! `struct`: values in the layouts of C, with the sizes and the byte order of x86-64.
+//! The Lua library `struct`, which Redis gives to scripts: packs and unpacks values in the layouts of C, with the
+//! sizes and the byte order of x86-64. A format string has a letter for each field. The `Budget` limits the script's
+//! time and memory.
 
 use crate::budget::{Budget, Buffer};
 use crate::raise::{Done, Raise, Returned};

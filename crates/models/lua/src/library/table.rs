@@ -1,5 +1,6 @@
-//! Replacements for the `table` functions that loop, so that they count their steps. A table with only a few keys can
-//! make `#` return a billion.
+//! Replacements for those functions of Lua's `table` library that loop, so that they count their steps against the
+//! script's time limit. `set_at` counts one for each element that it sets. A table with only a few keys can make `#`
+//! return a billion.
 
 use crate::raise::{Done, Raise, Returned};
 use crate::sandbox::refuse_read_only;
@@ -7,6 +8,7 @@ use crate::vm::{Builtin, Kind, Stack};
 
 /// The table is always the first argument.
 const LIST: i32 = 1;
+/// The stack index of the comparison function of `table.sort`.
 const ORDER: i32 = 2;
 
 pub(super) fn open(stack: &mut Stack<'_>, library: i32) -> Done {

@@ -1,4 +1,7 @@
 //! The callbacks that Lua's C code calls: the allocator, the instruction hook, and the trampoline to Rust functions.
+//!
+//! They enforce the script's *budget* of time and memory. A script that exceeds it is *cut off*: aborted in a way that
+//! it cannot catch. Lua's errors unwind with `longjmp`, so they may be raised only from frames that own nothing.
 
 use std::alloc::{self, Layout};
 use std::ffi::{c_int, c_void};
@@ -49,6 +52,8 @@ pub(super) unsafe extern "C" fn allocate(
     let shared = unsafe { &*data.cast::<Shared>() };
     let budget = &shared.budget;
     if new > old {
+        // Refusing would raise an error across Rust's frames. So while Rust runs, the allocation succeeds, and Rust
+        // notices the cut-off at its next step.
         if budget.afford(new - old).is_err() && !shared.is_in_rust.get() {
             return ptr::null_mut();
         }

@@ -1,4 +1,6 @@
-//! Calls, compilation, metatables and the collector, for [`Stack`].
+//! The methods of [`Stack`], the safe view of Lua's value stack, for calls, compilation, metatables and the garbage
+//! collector. The *budget* limits a script's time and memory. Lua's errors must not unwind through Rust, so each call
+//! here either cannot raise one or catches it.
 
 use std::ffi::{CStr, CString, c_char, c_void};
 

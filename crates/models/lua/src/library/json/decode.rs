@@ -1,4 +1,5 @@
-//! `cjson.decode`.
+//! `cjson.decode` for Lua scripts: parses JSON text, and pushes its value on the Lua stack. The error messages are
+//! those of lua-cjson, which Redis uses. The *budget* limits the script's time and memory.
 
 use super::{ARRAY_MARK, Setting, Settings, expect_one_argument};
 use crate::budget::Buffer;
@@ -9,6 +10,7 @@ use crate::vm::Stack;
 pub(super) fn decode(stack: &mut Stack<'_>) -> Returned {
     expect_one_argument(stack)?;
     let text = stack.text_argument(1)?;
+    // Text in those encodings has a zero among its first two bytes.
     if matches!(text, [0, _, ..] | [_, 0, ..]) {
         return Err(Raise::placed("JSON parser does not support UTF-16 or UTF-32"));
     }
@@ -160,7 +162,7 @@ impl Decoder<'_> {
 
     fn number(&self, text: &[u8]) -> (Token, usize) {
         let is_lenient = self.settings.get(Setting::DecodeInvalid) == 1;
-        // Whether it is a number of C's and not of JSON's.
+        // Whether C's `strtod` would take this as a number although JSON does not.
         let is_foreign = match text.strip_prefix(b"-").unwrap_or(text) {
             _ if text[0] == b'+' => true,
             [b'0', b'x' | b'X' | b'0'..=b'9', ..] => true,

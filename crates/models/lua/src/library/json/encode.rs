@@ -1,4 +1,5 @@
-//! `cjson.encode`.
+//! `cjson.encode` for Lua scripts: writes a Lua value as JSON, like lua-cjson, which Redis uses. `at` and `table` are
+//! indexes on the Lua stack.
 
 use super::{ARRAY_MARK, Setting, Settings, expect_one_argument};
 use crate::budget::Buffer;
@@ -46,6 +47,7 @@ impl Encoder<'_> {
     }
 
     fn number(&mut self, number: f64) -> Done {
+        // The setting is 0 to refuse NaN and infinities, 1 to write them as they are, and 2 to write null.
         match (number.is_finite(), self.settings.get(Setting::EncodeInvalid)) {
             (false, 0) => Err(refuse(Kind::Number, "must not be NaN or Inf")),
             (false, 2) => self.out.put(b"null"),

@@ -1,4 +1,5 @@
-//! `cjson`, and its settings.
+//! The Lua library `cjson`, which Redis gives to scripts, and its settings. `encode` and `decode` have the two
+//! conversions.
 
 mod decode;
 mod encode;
@@ -32,6 +33,7 @@ const SWITCH: [&str; 3] = ["off", "on", "null"];
 
 impl Default for Settings {
     fn default() -> Self {
+        // lua-cjson's defaults, in the order of `Setting`.
         Self([0, 2, 10, 1000, 1000, 14, 1, 0, 1, 0])
     }
 }
