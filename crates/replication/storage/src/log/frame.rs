@@ -1,5 +1,5 @@
-//! The frame: the on-disk encoding of one batch. It has a header, a table of the shards in it, and a body of
-//! operations.
+//! The frame: the on-disk encoding of one batch of writes to the Raft log, which many shards share, and whose files are
+//! *segments*. It has a header, a table of the shards in it, and a body of operations.
 //!
 //! Header and body have separate checksums, so that a corrupt body can be attributed to its shards. Both are seeded
 //! with the segment's sequence number and the frame's offset (P3). So neither a stale frame in a recycled segment nor a
@@ -87,7 +87,8 @@ pub(super) fn claimed_header_len(bytes: &[u8]) -> Option<u64> {
     (u32_at(bytes, 0)? == MARK).then(|| FIXED_LEN as u64 + 8 * u64::from(count))
 }
 
-/// Whether `bytes`, which begin at `offset` of segment `sequence`, may be what a cut has left of a frame. No bytes may.
+/// Whether `bytes`, which begin at `offset` of segment `sequence`, may be the beginning of a frame whose file was
+/// truncated. That is also true if `bytes` is empty.
 pub(super) fn may_be_cut(bytes: &[u8], sequence: u64, offset: u64) -> bool {
     let available = bytes.len() as u64;
     if let Some(header) = parse_header(bytes, sequence, offset) {

@@ -1,4 +1,5 @@
-//! Preallocation and recycling of segment files. Writing into space that is already allocated keeps syncs short.
+//! Preallocation and recycling of the Raft log's files, its *segments*. Writing into space that is already allocated
+//! keeps syncs short.
 //!
 //! A *spare* file gets a segment's name only once its header is durable, so a file with such a name has a complete
 //! header unless it is corrupt. Sequence numbers are never reused (P3).

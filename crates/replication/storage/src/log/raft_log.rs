@@ -1,6 +1,9 @@
 //! The write path of the Raft log: a batch becomes one frame, written with one system call, and a sync makes it
 //! durable.
 //!
+//! One log serves all shards of a worker thread. A *frame* is a checksummed batch of operations, and a *segment* is one
+//! file. A segment's *begin record* links it to the previous one, and the *bounds* name the oldest and the newest.
+//!
 //! Codes such as P2 name rules in `docs/internals/rules.md`.
 
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! The flush thread, which writes sealed memtables to level 0 as one sorted run.
+//! The LSM engine's flush thread, which writes sealed (no longer written) memtables to level 0 as one sorted run.
 //!
 //! When flushes are behind, several threads each write a range of the run's keys. The tables of all ranges are added to the
 //! tree together, so the engine still holds a prefix of its batches after a crash.

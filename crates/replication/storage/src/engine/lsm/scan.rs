@@ -1,5 +1,6 @@
-//! A range scan of a snapshot. It records long runs of tombstones as [tombstone ranges](super::tombstone_ranges), and
-//! skips the ranges that are already known.
+//! A range scan of a snapshot of the LSM engine, merged over its *layers*: the memtables, and the tables on disk. It
+//! records long runs of tombstones as [tombstone ranges](super::tombstone_ranges), and skips the ranges that are
+//! already known. In a table, the value `MARKER` stands for a large value that is stored apart from its key.
 
 use bytes::Bytes;
 
@@ -130,6 +131,7 @@ impl Scan {
         Ok(found)
     }
 
+    /// Caches a range that has only tombstones, about `worth` of them, at the snapshot's newest memtable.
     fn note_range(&self, mut borders: [&[u8]; 2], worth: u64) {
         borders.sort_unstable();
         let [start, end] = borders.map(Bytes::copy_from_slice);
@@ -159,6 +161,8 @@ impl Scan {
                 .cloned();
             if let Some(range) = range.filter(|range| range.batch <= batch) {
                 let far = far_end(&range);
+                // This memtable may have got new keys in the range since, so its own cursor skips only up to the first
+                // of those.
                 let gained = memtable.next_gain(key, range.batch, is_reverse);
                 let near = gained.filter(|gained| self.merge.plan.is_short_of(gained, &far));
                 self.merge

@@ -1,4 +1,5 @@
-//! Accounting of free disk space. Flushes take priority over compactions, which must leave a reserve.
+//! The LSM engine's accounting of free disk space. Flushes take priority over compactions, which must leave a
+//! reserve.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,5 +1,6 @@
-//! Write throttling for writers that must not sleep, such as the reactor. Each delay is added to a debt of time
-//! instead, and the writer holds back its writes while the debt is high.
+//! The LSM engine's write throttling, for writers that must not sleep, such as an event loop. While the disk is
+//! behind, each write adds a delay to a debt of time instead (`owe`). The writer asks `is_congested`, and holds back
+//! its writes while the debt is high.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};

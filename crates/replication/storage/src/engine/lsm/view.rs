@@ -1,5 +1,9 @@
-//! The read path: the current layers (memtables and tables), and snapshots of them. Readers take no lock that is held
-//! for a whole batch, and never free a memtable or a table.
+//! The LSM engine's read path: the current layers (memtables and tables), and snapshots of them. Readers take no lock that
+//! is held for a whole batch, and never free a memtable or a table.
+//!
+//! A snapshot is a list of layers and a *batch number*, up to which it sees the writes in the newest memtable. A *spill* is
+//! the part of a huge write batch that waits on disk for its flush. *Tombstone ranges* are key ranges that scans have found
+//! empty. A *peek* looks many keys up together, in memory only.
 
 use std::sync::{Arc, Weak};
 
@@ -104,7 +108,8 @@ pub struct LsmSnapshot(Arc<PinnedLayers>);
 
 struct PinnedLayers {
     stack: Arc<Stack>,
-    /// Its recent memtables spare point reads the tables, until the next flush or compaction replaces it.
+    /// Point reads use its recently flushed memtables instead of the tables, until the next flush or compaction replaces
+    /// it.
     origin: Weak<Current>,
     /// Pinned in the first memtable.
     batch: u64,

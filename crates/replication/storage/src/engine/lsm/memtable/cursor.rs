@@ -1,4 +1,7 @@
-//! An ordered cursor over a memtable, which may be written to between two steps.
+//! An ordered cursor over a memtable, which may be written to between two steps. It reads each key as of write batch number
+//! `batch`, and reports one that only later batches have written as `Change::Later`. The order of keys comes from the
+//! memtable's B+-tree, in which a `Gap` is a position between two keys. Keys and values are in *stripes*, its hash
+//! partitions.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -61,6 +64,7 @@ impl MemtableCursor {
                     .map_or_else(|| order.end(), |key| order.seek(key, memtable))
             }
             Some(len) if len == order.len() => {}
+            // Keys were inserted since the last step, so the position is found again from the current key.
             Some(_) => {
                 self.gap = order.seek(&self.key, memtable);
                 if !plan.is_reverse {

@@ -1,4 +1,5 @@
-//! The hash table of a stripe, with linear probing. It maps the hash of a key to the place of its record.
+//! The hash table of a *stripe* (one hash partition of a memtable), with linear probing. It maps the hash of a key to
+//! the place of its record.
 //!
 //! A lookup touches one cache line, where a SwissTable touches two in sequence. Nothing is ever removed.
 

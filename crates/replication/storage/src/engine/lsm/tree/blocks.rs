@@ -1,4 +1,6 @@
-//! A list of a table's blocks, with a cache slot for each. This is how an index block is held in memory.
+//! A list of the blocks of an on-disk table (SSTable), with a slot of the block cache for each. This is how an index
+//! block is held in memory. `Disk` says whether a read may wait for the disk. The cache evicts by CLOCK, for which
+//! each slot has `was_read`.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, RwLock, RwLockReadGuard};

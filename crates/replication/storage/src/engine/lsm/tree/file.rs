@@ -1,4 +1,6 @@
-//! Reads blocks from a table's file, either blocking or from the page cache only.
+//! Reads blocks from the file of an LSM table (SSTable), either blocking or from the page cache only. The latter is for
+//! event loops, which hand a read that fails to a background thread. `waits` counts the blocking reads in progress, so that
+//! a hung disk is noticed.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -76,7 +78,8 @@ impl TableFile {
     }
 
     pub(super) fn read_waiting(&self, at: BlockHandle, of_type: BlockType) -> Result<Block, EngineError> {
-        // A wait for memory must not look like a disk that hangs.
+        // Claims a large block's memory from the node, which may wait. That comes first, so as not to look like a disk that
+        // hangs.
         if at.size() > QUICK_BYTES_MAX {
             claims::block(at.size().into());
         }

@@ -1,5 +1,5 @@
-//! A compaction filter that keeps every item. It serves as a hook to pace a compaction, to coordinate it with others,
-//! and to abort it when disk space runs low or the engine is closing.
+//! A compaction filter for the `lsm-tree` crate that keeps every item. It serves as a hook to pace a compaction, to
+//! coordinate it with others, and to abort it when disk space runs low or the engine is closing.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -71,6 +71,7 @@ impl CompactionFilter for CompactionHook {
     }
 
     fn finish(self: Box<Self>) {
+        // No compaction may change the tree until all concurrent ones have chosen their input tables.
         self.choices.await_all();
     }
 }

@@ -1,4 +1,6 @@
-//! Point lookups in one table: Bloom filter, then index, then data block.
+//! Point lookups in one on-disk table (SSTable) of the LSM tree: Bloom filter, then index, then data block. `Blocks` is
+//! a list of blocks with their last keys, each loaded through the block cache. `Disk` says whether that may wait for
+//! the disk.
 
 use std::sync::Arc;
 
@@ -103,7 +105,7 @@ impl Reader {
             return Ok(None);
         }
         if let Some(at) = self.filter.last_keys.seek(key) {
-            // A cached block answers sooner than the rest of the probes.
+            // After the filter's first few probes, a cached data block answers sooner than the remaining probes would.
             let answer = self.filter.with(at, &self.file, disk, |filter| {
                 if !filter.may_have(hash, QUICK_PROBES) {
                     return Some(None);

@@ -1,4 +1,5 @@
-//! A sorted run (tables whose key ranges do not overlap), and a cursor over it.
+//! A sorted run of the LSM tree (on-disk tables whose key ranges do not overlap), and a cursor over it. A `ScanPlan`
+//! has a scan's range and direction, and whether it may wait for the disk.
 
 use std::sync::Arc;
 

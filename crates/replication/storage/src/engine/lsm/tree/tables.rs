@@ -1,4 +1,5 @@
-//! One version of the on-disk tables, as reads and scans use it.
+//! One version of the LSM tree's on-disk tables (SSTables), as reads and scans use it. Every flush and compaction
+//! makes a new one. `Disk` says whether a read may wait for the disk.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -41,7 +42,7 @@ pub(in crate::engine::lsm) struct Level {
 }
 
 impl Tables {
-    /// The row stored under a key, which may be the marker of a separated value.
+    /// The row stored under a key, which may be the marker of a large value that is stored apart from its key.
     pub(in crate::engine::lsm) fn row(&self, key: &[u8], disk: Disk) -> Result<Option<Bytes>, EngineError> {
         let hash = rows::hash(key);
         let copy = |value: Option<&[u8]>| value.map(Bytes::copy_from_slice);

@@ -1,5 +1,5 @@
-//! Runs the parts of a flush, and several compactions, on threads of their own. The threads inherit the priority of the
-//! one that starts them. If none can be started, that one does the work.
+//! Runs the key ranges (*parts*) of one flush of the LSM tree, and several compactions, on threads of their own. The
+//! threads inherit the priority of the one that starts them. If none can be started, that one does the work.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, ScopedJoinHandle, scope};
