@@ -1,4 +1,5 @@
-//! The formats of log entries. Logs and archives hold entries of all releases, so this table only grows.
+//! The formats of log entries. Logs and archives hold entries of all releases, so this table only grows. A *cluster
+//! version* is what all nodes have agreed to speak. Each format is named after what it made possible in an entry.
 
 use quorate_request::{KeySpace, OnDemand, Unsplittable};
 

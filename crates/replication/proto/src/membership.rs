@@ -1,4 +1,5 @@
-//! The members and epoch of a shard, and requests to change them.
+//! The members and epoch of a shard, and requests to change them. A shard is a range of keys with its own Raft group.
+//! A *store* is a node, a *border* is where two shards meet, and the *controller* is the placement service in shard 0.
 //!
 //! Codes such as M1 name rules in `docs/internals/rules.md`.
 

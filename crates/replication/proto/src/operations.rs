@@ -1,4 +1,6 @@
-//! What the controller's schedulers do to shards and why, as it is reported to operators.
+//! What the controller's schedulers do to shards and why, as it is reported to administrators (*operators*). The
+//! controller is the cluster's placement service. A *group* is the set of stores that a shard is assigned to, and a
+//! *border* is where two shards meet.
 
 use quorate_storage::{ShardId, StoreId};
 

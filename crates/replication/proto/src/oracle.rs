@@ -1,4 +1,5 @@
-//! Transaction timestamps in one round trip (rule D5).
+//! The messages by which a node gets timestamps for TiKV transactions in one round trip (rule D5). The timestamp
+//! *oracle* is the controller, which is shard 0.
 //!
 //! The oracle's leader hands out timestamps without confirming its leadership. The node that has asked for them does
 //! that, by asking the other voters of shard 0 for their terms at the same time.

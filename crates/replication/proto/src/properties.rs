@@ -1,5 +1,9 @@
 //! What a store must know of a request to admit, order and retry it, without knowing what it does.
 //!
+//! An `Op` is a write and a `Query` a read. The *session table* stores the answers of exactly-once writes. A *coordinator*
+//! commits cross-shard transactions in *batches*, by two-phase commit. A write's *budget* limits its memory and work.
+//! Commands *travel as their words* if they are sent as Redis arguments, not as an `Op` of their own.
+//!
 //! Codes such as A7 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
@@ -56,15 +60,16 @@ pub fn may_be_limited(body: &ForwardBody) -> bool {
     matches!(body, ForwardBody::Read(query) if !matches!(query, Query::Rest(_) | Query::Listing { .. } | Query::Backup(_) | Query::RawBackup { .. } | Query::Archive(_) | Query::TxnTimestamps { .. }))
 }
 
-/// Whether a write cannot be retried from its log entry, because that has verdicts in place of its watches' marks (V3).
+/// Whether a write cannot be retried from its log entry, because the leader has replaced the tokens that WATCH gave out
+/// with its own verdicts on those keys (V3).
 #[inline]
 pub fn is_changed_by_leader(body: &ForwardBody) -> bool {
     matches!(body, ForwardBody::Write(op) if !op.watched().is_empty())
 }
 
-/// Whether a full store accepts this write. After log GC, such writes leave the disk hardly fuller than it was.
-/// Scripts pass, and are checked again once they have run. `of_commands` says it for commands that travel as
-/// their words, which only their model can read.
+/// Whether a full store accepts this write. After log compaction, such writes leave the disk hardly fuller than it was.
+/// Scripts pass, and are checked again once they have run. `of_commands` says it for commands that travel as their words,
+/// which only their model can read.
 pub fn frees_space(op: &Op, of_commands: impl Fn(&Run) -> bool) -> bool {
     match op {
         Op::Delete { .. }

@@ -1,4 +1,4 @@
-//! Shards of ordered key spaces, which their clients call regions.
+//! Shards of the ordered (TiKV and etcd) key spaces, which TiKV's clients call regions.
 
 use quorate_raft::ReplicaId;
 use quorate_request::{OnDemand, Span};

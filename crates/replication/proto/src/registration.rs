@@ -1,4 +1,5 @@
-//! How stores register with the controller, and what it answers.
+//! How stores (nodes) register with the controller, the cluster's placement service, and what it answers. A new store
+//! is *admitted* once, which gives it an id, and then registers at each start.
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,7 @@
 //! The messages by which the nodes with a Sentinel port agree on the master that they name to clients (ADR 36).
+//!
+//! A node with that port poses as a Redis Sentinel, for clients that find their server that way. The *master* is only
+//! the node to which these clients are sent; it has nothing to do with Raft's leaders.
 
 use std::collections::BTreeMap;
 

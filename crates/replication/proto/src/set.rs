@@ -1,5 +1,6 @@
-//! The options of a SET, and their bytes: one byte of flags, with the condition in bits 0 and 1, the deadline's kind in bits 2
-//! and 3, and `get` in bit 4. The deadline follows, if there is one.
+//! The options of a SET, and their bytes: one byte of flags, with the condition in bits 0 and 1, the deadline's kind in
+//! bits 2 and 3, and `get` in bit 4. The deadline (expiry time) follows, if there is one. `put` and `take` encode and
+//! decode `Op::Set`.
 //!
 //! Codes such as T1 name rules in `docs/internals/rules.md`.
 

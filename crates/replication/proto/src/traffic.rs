@@ -1,5 +1,5 @@
-//! What a store reports about its own clients and processors, so that the schedulers can bring leaders to the clients and
-//! remove the borders that commands cross.
+//! What a store reports in its heartbeats about its own clients and processors. With that, the controller's schedulers
+//! move leaders to the clients, and merge shards if many commands use keys on both sides of their border.
 
 use crate::codec::{AtMost, Fixed, wire};
 

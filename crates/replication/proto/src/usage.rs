@@ -1,5 +1,5 @@
-//! What heartbeats report about the use of stores and shards, so that the schedulers can place shards by bytes, free
-//! space, load and distance.
+//! What heartbeats report about the use of stores and shards, so that the controller's schedulers can place shards by
+//! bytes, free space, load and distance. A *border* is a slot or key at which two shards meet, or would after a split.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
-//! The watched keys that a leader passes on to its successor (V5 in `docs/internals/rules.md`).
+//! The watched keys that a leader passes on to its successor (V5 in `docs/internals/rules.md`). A leader tracks WATCH
+//! only in memory, and gives each watched key a *mark*, a token that the later EXEC carries. Without this table, a
+//! planned change of leader would abort those transactions.
 
 use bytes::Bytes;
 use quorate_raft::{Index, Term};
