@@ -2,6 +2,8 @@
 //!
 //! Node 0 leads the only data shard. A row takes 0.1 ms, so `COPY` of the set takes 40 ms with the sweep of the copy before,
 //! and a hundred commands are a backlog of several timeouts.
+//!
+//! `told` returns a request's outcome.
 
 use quorate_sim::script::{Connection, MILLISECOND};
 use quorate_sim::{SECOND, Setup, Violation, World};

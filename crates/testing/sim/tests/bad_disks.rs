@@ -1,4 +1,6 @@
 //! Scripted tests of disks that are slow or hang, at the default timing (H2 and H4 in `docs/internals/rules.md`).
+//!
+//! `wish` sends an operator's request to a node.
 
 use std::cell::Cell;
 use std::rc::Rc;

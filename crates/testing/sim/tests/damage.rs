@@ -1,5 +1,7 @@
 //! Tests of disk damage (P3, X-10): it is detected by checksums, damaged data is never served, and the replica is
 //! rebuilt from its peers.
+//!
+//! Codes such as P3 name rules in `docs/internals/rules.md`. Ids such as X-10 refer to `docs/internals/scenarios.md`.
 
 use quorate_sim::{Counts, Fault, Options, Plan, Profile, World};
 use quorate_testing::effort;

@@ -1,5 +1,7 @@
 //! Scripted tests of slow and full disks (rules H): shards stay available, no acknowledged write is lost, and the node
 //! recovers by itself.
+//!
+//! The rules are listed in `docs/internals/rules.md`. Ids such as X-07 refer to `docs/internals/scenarios.md`.
 
 use quorate_sim::{Options, Plan, Profile, World};
 use quorate_testing::effort;

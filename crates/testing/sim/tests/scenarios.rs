@@ -1,4 +1,6 @@
 //! Scripted faults under the random workload: basic properties, and regression tests for bugs that seeds have found.
+//!
+//! Codes such as P1 name rules in `docs/internals/rules.md`.
 
 use quorate_sim::{Options, Plan, Profile, World};
 use quorate_store::rsm::Policy;

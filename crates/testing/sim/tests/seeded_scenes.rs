@@ -1,4 +1,5 @@
-//! The macro that lists a file's scripted tests. The search for mutants includes it too.
+//! The macro that lists a file's *scenes*: scripted tests of the simulator, each a function of a seed. The search for
+//! mutants (deliberate bugs) includes this file too, and runs the scenes to see whether they notice each bug.
 
 /// Makes a test of each function, and lists them in `SCENES`. With an even seed, nodes have several workers.
 macro_rules! seeded_scenes {

@@ -1,5 +1,7 @@
 //! Scripted tests of what stores measure: sizes, loads, distances, and the pace of snapshots (M7 to M9 in
 //! `docs/internals/rules.md`). The schedulers are off, so the tests see what those would be told.
+//!
+//! `wish` sends an operator's request to a node, and `told` returns a request's outcome.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Workers that pay for their work, and the throughput of clusters at those prices.
+//! Tests of the simulator's cost model, and of the throughput of clusters under it. Each kind of work has a *price* in
+//! processor time, for which a simulated worker (event-loop thread) is busy. A *turn* is one iteration of its loop.
 //!
 //! ```text
 //! cargo test --workspace --test sim throughput::nine_nodes_and_tikv -- --ignored --nocapture   # one load, with its figures

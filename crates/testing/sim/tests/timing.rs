@@ -1,4 +1,6 @@
 //! Scripted tests in which one node has a different lease timing from the others (L5).
+//!
+//! Codes such as L5 name rules in `docs/internals/rules.md`.
 
 use quorate_sim::{Call, Retry, SECOND, Setup, Violation, World};
 use quorate_store::LeaseTiming;

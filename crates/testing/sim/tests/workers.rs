@@ -1,4 +1,6 @@
 //! Tests of races between the workers of one store that whole-cluster runs hardly ever hit (rules K).
+//!
+//! Codes such as K3 name rules in `docs/internals/rules.md`.
 
 use quorate_controller::Controller;
 use quorate_proto::{CLUSTER_VERSION_MAX, Command, Op, PeerMessage, RaftEnvelope, Split};

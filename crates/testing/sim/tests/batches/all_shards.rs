@@ -1,4 +1,5 @@
-//! Counts the round trips of commands that ask every shard. More shards must not take more.
+//! Some commands, such as DBSIZE, ask every shard. This counts the round trips that they take in a simulated cluster.
+//! More shards must not take more trips.
 
 use quorate_sim::{SECOND, Setup, Violation};
 

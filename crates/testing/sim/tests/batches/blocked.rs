@@ -1,4 +1,7 @@
 //! A blocked client is served before the next command on its key, whichever routes the commands take (W5, W6).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions. Codes such as W5 name rules in `docs/internals/rules.md`.
 
 use std::cell::Cell;
 use std::rc::Rc;

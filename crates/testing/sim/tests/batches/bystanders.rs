@@ -1,5 +1,10 @@
 //! Counts the round trips of an MSET while another client's transaction is slow. The cluster is quiet and has its default
 //! settings, and the MSET is first sent together with the slow request.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`). A *pass*
+//! is one execution of a batch, and a *round* is the scripts that a shard runs together. In an expected reply, `|`
+//! separates alternatives.
 
 use quorate_sim::script::{BatchStep, Fate, MILLISECOND};
 use quorate_sim::{SECOND, Violation, World};

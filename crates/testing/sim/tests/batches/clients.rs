@@ -1,4 +1,8 @@
 //! Scripted tests of ONCE, WATCH, MGET and pipelines across shards.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`). In an
+//! expected reply, `|` separates alternatives.
 
 use quorate_resp::PipelineOrder;
 use quorate_sim::Setup;

@@ -1,4 +1,8 @@
 //! Scripted tests of which node's clock a cross-shard transaction uses (T5 to T7).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`). In an
+//! expected reply, `|` separates alternatives. Codes such as T5 name rules in `docs/internals/rules.md`.
 
 use quorate_sim::Violation;
 use quorate_sim::script::BatchStep::LockSlots;

@@ -2,6 +2,10 @@
 //!
 //! With two coordinators, the second one gets the transactions whose least slot is odd: those on `a` and `c`, but not
 //! those on `b` or `f`.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`). In an
+//! expected reply, `|` separates alternatives. Codes such as C17 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{CLUSTER_VERSION_MAX, Feature, ForwardBody, Manage, PeerMessage, Query};
 use quorate_sim::script::BatchStep::{Finish, LockSlots, Prepare, Question};

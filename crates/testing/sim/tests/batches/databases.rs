@@ -2,6 +2,9 @@
 //! during and after that (rules I).
 //!
 //! The rules are listed in `docs/internals/rules.md`.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`).
 
 use quorate_proto::Manage;
 use quorate_sim::script::{BatchStep, Fate, MILLISECOND, MessageKind};

@@ -1,5 +1,9 @@
 //! Scripted tests of the commit decision of a cross-shard batch: when the batch takes effect, and which node may report
 //! its outcome.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`). In an
+//! expected reply, `|` separates alternatives.
 
 use quorate_sim::SECOND;
 use quorate_sim::script::BatchStep::{Decide, Finish, LockSlots, Prepare, Question};

@@ -1,4 +1,8 @@
 //! Scripted tests of gathered pipelines, which keep the order of their commands but are no transactions (Q6).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions. A pipeline is *gathered* if several of its commands (*steps*) travel
+//! in one request. Codes such as Q6 name rules in `docs/internals/rules.md`.
 
 use quorate_sim::script::MessageKind;
 

@@ -1,4 +1,8 @@
-//! A watch stays intact when its key gets another leader by plan, and still breaks if the key is written (V5).
+//! Tests that a WATCH stays intact when its key gets another leader by a transfer, a split or a merge, and still breaks
+//! if the key is written (V5).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions. Codes such as V5 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Manage, MergeBody, PeerMessage};
 use quorate_sim::script::{Fate, MessageKind};

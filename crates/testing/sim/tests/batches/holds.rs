@@ -1,4 +1,8 @@
 //! Scripted tests of requests, leader changes, snapshots and splits that meet a locked or prepared slot.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`,
+//! `Finish`). A *hold* is a batch's locks at one shard. In an expected reply, `|` separates alternatives.
 
 use quorate_model_redis::slot_of;
 use quorate_sim::script::BatchStep::{LockSlots, Prepare};

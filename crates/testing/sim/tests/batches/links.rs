@@ -1,4 +1,8 @@
 //! Scripted tests of cross-shard transactions on a network in which one link is cut, or all are slow.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`,
+//! `Finish`).
 
 use quorate_sim::script::BatchStep::Finish;
 use quorate_sim::script::{Fate, LinkFailure, MILLISECOND, MessageKind};

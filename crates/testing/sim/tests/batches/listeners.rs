@@ -1,4 +1,7 @@
 //! Scripted tests of a worker's tables of subscribers and of tracked keys, on real connections (rules E).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions. The rules are listed in `docs/internals/rules.md`.
 
 use quorate_model_redis::KeyEvents;
 use quorate_sim::Violation;

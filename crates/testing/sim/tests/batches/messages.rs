@@ -1,4 +1,8 @@
 //! Scripted black-box tests of the order in which subscribers get messages from different shards (rules E9 to E12).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*. In an expected reply, `|` separates alternatives. Codes such as E9 name
+//! rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,9 @@
 //! Scripted tests of races in cross-shard transactions that random runs rarely hit (rules C). Each test (a *scene*)
-//! holds back certain messages, and accepts every outcome that a single Redis could have given.
+//! holds back certain messages, and accepts every outcome that a single Redis could have given. The coordinator runs
+//! such transactions in *batches*, by two-phase commit. Other files here test pipelines, scripts and pub/sub across
+//! shards, on the same simulated cluster (`stage`).
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 type Played = Result<(), quorate_sim::Violation>;
 

@@ -1,6 +1,10 @@
 //! Scripted tests of commands on several slots of one shard, which run there without the coordinator (C15, C16).
 //!
 //! The keys `f`, `b` and `j` have ascending slots, all in the shard that [`B`] leads.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions in *batches*. In an expected reply, `|` separates alternatives. Codes
+//! such as C15 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::slot_of;
 use quorate_proto::{Answer, KeyEvents, Outcome, PeerMessage, Publication, Topic, TopicKind};

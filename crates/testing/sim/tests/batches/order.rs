@@ -1,4 +1,8 @@
 //! Scripted tests of the order of a connection's commands across the slots of a shard (O8) and across shards (Q7).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions. In an expected reply, `|` separates alternatives. Codes such as O8
+//! name rules in `docs/internals/rules.md`.
 
 use quorate_proto::Manage;
 use quorate_sim::script::MessageKind;

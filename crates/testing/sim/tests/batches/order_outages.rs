@@ -1,4 +1,9 @@
-//! Scripted tests of what the order of a connection costs its other commands when something waits or fails (O8, Q7).
+//! Scripted tests of how a connection's later commands, which must keep their order, fare when an earlier one waits
+//! or fails (O8, Q7).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions. In an expected reply, `|` separates alternatives. Codes such as O8
+//! name rules in `docs/internals/rules.md`.
 
 use quorate_proto::Manage;
 use quorate_sim::script::MessageKind;

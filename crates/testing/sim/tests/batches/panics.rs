@@ -1,5 +1,10 @@
 //! Scripted tests of what Redis clients see when a bug panics in their request (O4), or when an element's row is not
 //! found.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`,
+//! `Finish`). In an expected reply, `|` separates alternatives. Codes such as O4 name rules in
+//! `docs/internals/rules.md`.
 
 use quorate_sim::script::BatchStep::LockSlots;
 

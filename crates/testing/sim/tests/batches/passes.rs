@@ -1,4 +1,8 @@
 //! Scripted tests of the round trips that cross-shard transactions take, and of those that take very many (C14).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`). A *pass*
+//! is one execution on the rows that have been fetched so far. Codes such as C14 name rules in `docs/internals/rules.md`.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,8 @@
 //! Scripted tests of subscriptions whose patterns are too costly for the budget of a turn (E15).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions. A *turn* is one iteration of a worker's event loop. Matching that
+//! exceeds the turn's budget goes to background *jobs*. Codes such as E15 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::KeyEvents;
 use quorate_sim::{SECOND, Setup, Violation};

@@ -1,4 +1,7 @@
 //! Clients do not notice where replicas are, or that shards split and merge (O6 in `docs/internals/rules.md`).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions. In an expected reply, `|` separates alternatives.
 
 use quorate_proto::{ForwardBody, Manage, PeerMessage, Query};
 use quorate_sim::script::{Fate, MILLISECOND, MessageKind, Passing};

@@ -1,5 +1,9 @@
 //! Scripted liveness tests: cross-shard transactions complete despite contention and the failures of other transactions
 //! and nodes.
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`). In an
+//! expected reply, `|` separates alternatives. Codes such as O5 name rules in `docs/internals/rules.md`.
 
 use quorate_sim::script::BatchStep::{Decide, Finish, LockSlots, Prepare, Release};
 use quorate_sim::script::Passing;

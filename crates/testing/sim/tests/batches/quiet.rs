@@ -3,6 +3,8 @@
 //! If a node forgets to signal pending work, its next tick finds it. No reply is wrong, and under load other messages
 //! hide the delay, so it only shows on an idle cluster, as a latency of tens of milliseconds. These tests stop the
 //! ticks while a command runs, so that such a command never ends.
+//!
+//! `Stage` is a simulated cluster, in which node `A` leads the shard of the key `a`.
 
 use quorate_proto::{Answer, Topic, TopicKind};
 use quorate_sim::script::Connection;

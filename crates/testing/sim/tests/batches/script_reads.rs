@@ -1,5 +1,8 @@
 //! Read-only scripts are reads (rule X6 in `docs/internals/rules.md`), and cached code costs no round trip but is never
 //! outdated (X5).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and `COORDINATOR`
+//! runs cross-shard transactions in *batches*, by two-phase commit (`LockSlots`, `Prepare`, `Decide`, `Finish`).
 
 use quorate_sim::script::{BatchStep, Fate, MILLISECOND, MessageKind};
 use quorate_sim::{Setup, Violation};

@@ -1,5 +1,7 @@
 //! Scripts run on the leader's uncommitted entries (rule X1 in `docs/internals/rules.md`), and locks wait only for the
 //! entries of their own slots (C2).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, and `B` that of `b`.
 
 use quorate_sim::Violation;
 use quorate_sim::script::{Fate, FilterId, MILLISECOND, MessageKind};

@@ -1,4 +1,7 @@
 //! Scripted tests of forwarded writes that share a log entry (rule S8 in docs/internals/rules.md).
+//!
+//! `Stage` is a simulated cluster. At first node `A` leads the shard of the key `a`, `B` that of `b`, and
+//! `COORDINATOR` runs cross-shard transactions. In an expected reply, `|` separates alternatives.
 
 use quorate_model_redis::slot_of;
 use quorate_proto::{Publication, Topic, TopicKind};

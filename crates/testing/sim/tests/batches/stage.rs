@@ -1,5 +1,6 @@
-//! The fixture of these tests: a cluster in which the coordinator and the shards of the keys `a` and `b` are led by
-//! different nodes, and helpers to hold back messages.
+//! The fixture of the tests in this folder: a simulated cluster in which the shards of the keys `a` and `b` and the
+//! *coordinator*, which runs cross-shard transactions by two-phase commit, are led by different nodes. Its helpers send
+//! Redis commands, and hold back messages between nodes so that a test can force a race.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -38,10 +39,12 @@ pub(super) struct Sent(pub(super) Connection, usize);
 /// Messages that are held back, each with its sender and receiver.
 pub(super) struct Detained(FilterId, Rc<RefCell<Vec<(usize, usize, PeerMessage)>>>);
 
+/// Whether a message requests this step of the two-phase commit.
 pub(super) fn asks(passing: &Passing<'_>, step: BatchStep) -> bool {
     BatchStep::of_request(passing.message) == Some(step)
 }
 
+/// Whether a message replicates a log entry of this step.
 pub(super) fn appends(passing: &Passing<'_>, step: BatchStep) -> bool {
     let PeerMessage::Raft(envelope) = passing.message else {
         return false;
@@ -58,7 +61,7 @@ pub(super) fn is_raft_of(passing: &Passing<'_>, shard: u64) -> bool {
     matches!(passing.message, PeerMessage::Raft(envelope) if envelope.shard.0 == shard)
 }
 
-/// `allowed` has alternatives, divided by ` | `.
+/// `allowed` has alternatives, divided by ` | `. One that ends with `…` is a prefix.
 #[track_caller]
 pub(super) fn expect(seen: &str, allowed: &str) -> Played {
     if allowed
@@ -107,12 +110,14 @@ impl Stage {
         };
         release.inspect(|release| stage.world.set_release(*release));
         stage.world.await_nodes()?;
+        // The first cross-shard command makes the cluster create its coordinator.
         while stage.ask(A, "copy a b")? != "0" {
             assert!(
                 stage.world.now_us() < 30 * SECOND,
                 "the cluster gets a coordinator"
             );
         }
+        // It follows the controller's shard and the three data shards.
         stage.decider = stage.world.shards()[4];
         stage.place_leaders()?;
         Ok(stage)
@@ -176,6 +181,7 @@ impl Stage {
         expect(&self.ask(node, commands)?, allowed)
     }
 
+    /// Holds back the messages that match, until `deliver` or `lose`.
     pub(super) fn detain(&mut self, which: impl Fn(&Passing<'_>) -> bool + 'static) -> Detained {
         let messages = Rc::new(RefCell::new(Vec::new()));
         let kept = Rc::clone(&messages);

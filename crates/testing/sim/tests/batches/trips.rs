@@ -1,4 +1,6 @@
 //! Counts the round trips between nodes that pipelines take, through each node.
+//!
+//! `Stage` is a simulated cluster.
 
 use super::Played;
 use super::stage::{Stage, expect};

@@ -2,6 +2,9 @@
 //! lasts (Y6, F6), and records a break otherwise (Y7).
 //!
 //! Codes such as Y6 name rules in `docs/internals/rules.md`.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. `wish` sends an operator's request to a node.
 
 use quorate_proto::{ControlCommand, CopyReport, ForwardBody, Manage, Op};
 use quorate_request::KeySpace::Raw;

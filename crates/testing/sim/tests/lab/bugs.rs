@@ -1,4 +1,7 @@
 //! Scenarios X of docs/internals/scenarios.md, which reproduce bugs of other systems.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,7 @@
 //! Scenarios for the controller: id and timestamp allocation, the shard map, and lookups, all across leader changes.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. Ids such as B-10 refer to `docs/internals/scenarios.md`.
 
 use quorate_proto::{
     ControlQuery, ForwardBody, Query, ShardLookup, StoreState, decode_shards, decode_store_rows,

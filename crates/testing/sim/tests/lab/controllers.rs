@@ -1,5 +1,8 @@
 //! Scenarios S of docs/internals/scenarios.md about the controller's leader: changes outlive it, concurrent changes are
 //! serialized, and a deposed leader changes nothing.
+//!
+//! A *group* is a set of stores to which the controller assigns shards. `row` runs a test on a simulated cluster, once
+//! for each seed.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,5 +1,8 @@
 //! Scripted tests of the split that gives a database a dedicated shard while clients use it. `batches/databases.rs` has those
 //! of the copy before it.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. `told` returns a request's outcome.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,6 @@
 //! Scripted tests of the creation, deletion and recovery of etcd's key spaces, and of what becomes of their shards.
+//!
+//! `close` ends all faults, and checks liveness and linearizability.
 
 use prost::Message;
 use quorate_model_etcd::messages::etcd::{Empty, PutRequest, TxnRequest, TxnResponse};

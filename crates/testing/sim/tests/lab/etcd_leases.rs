@@ -1,4 +1,6 @@
 //! Scripted tests of etcd's leases, whose time only the leader knows, while the leadership changes.
+//!
+//! `close` ends all faults, and checks liveness and linearizability. `told` returns a request's outcome.
 
 use prost::Message;
 use quorate_model_etcd::messages::etcd::{DeleteRangeRequest, PutRequest, TxnRequest};

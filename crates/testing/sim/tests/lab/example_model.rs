@@ -1,4 +1,7 @@
 //! Runs the example model, which the store knows nothing of, under the simulator's faults.
+//!
+//! `close` ends all faults, and checks liveness and linearizability. `wish` sends an operator's request to a node,
+//! and `told` returns a request's outcome.
 
 use std::collections::BTreeMap;
 

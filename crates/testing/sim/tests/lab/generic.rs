@@ -1,5 +1,8 @@
-//! The parameterized test behind most scenarios K: clients append and read for three rounds of five seconds, while the
-//! network and the servers fail.
+//! The parameterized test behind most scenarios K, which follow the key-value lab of MIT 6.5840: clients of a
+//! simulated cluster append and read for three rounds of five seconds, while the network and the servers fail.
+//!
+//! `close` ends all faults, and checks liveness and linearizability. Ids such as NET-01 refer to
+//! `docs/internals/scenarios.md`.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -25,13 +28,13 @@ const END_US: u64 = 60 * SECOND;
 pub(crate) struct Generic {
     pub(crate) clients: u64,
     pub(crate) servers: u64,
-    /// NET-01.
+    /// Whether the network loses messages (NET-01).
     pub(crate) unreliable: bool,
     pub(crate) crash: bool,
     pub(crate) partition: bool,
     /// Whether clients share their keys. Only the linearizability checker then checks them.
     pub(crate) random: bool,
-    /// The labs' m: log GC beyond so many bytes. None is m = -1.
+    /// The Raft log is compacted beyond so many bytes. With `None` it never is.
     pub(crate) log_bytes: Option<u64>,
 }
 
@@ -246,7 +249,7 @@ impl Generic {
     }
 }
 
-/// With m, no replica's persisted Raft state is larger than 8 m; without, no snapshot exists.
+/// Asserts that no replica's log is larger than 8 times `log_bytes`. Without that limit, no snapshot may exist.
 pub(crate) fn check_log(world: &World, log_bytes: Option<u64>) {
     for node in 0..world.node_count() {
         let Some((bytes, entries)) = world.log_kept(node, 1) else {

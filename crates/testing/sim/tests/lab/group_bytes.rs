@@ -1,4 +1,7 @@
 //! Scenarios S of docs/internals/scenarios.md about space: moved data is deleted, and logs stay small.
+//!
+//! A *group* is a set of stores to which the controller assigns shards. `row` runs a test on a simulated cluster, once for
+//! each seed. `close` ends all faults, and checks liveness and linearizability.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! Scenarios S of docs/internals/scenarios.md without crashes: groups join and leave, the shards follow, and a store
 //! refuses the shards that it does not hold.
+//!
+//! A *group* is a set of stores to which the controller assigns shards. `row` runs a test on a simulated cluster, once
+//! for each seed. `close` ends all faults, and checks liveness and linearizability.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

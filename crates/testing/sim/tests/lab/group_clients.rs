@@ -1,4 +1,7 @@
 //! Scenarios S of docs/internals/scenarios.md in which clients work on every shard while groups join and leave.
+//!
+//! A *group* is a set of stores to which the controller assigns shards. `row` runs a test on a simulated cluster,
+//! once for each seed.
 
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Violation};

@@ -1,4 +1,7 @@
 //! Scenarios S of docs/internals/scenarios.md in which stores and whole groups are down, while the others keep serving.
+//!
+//! A *group* is a set of stores to which the controller assigns shards. `row` runs a test on a simulated cluster, once for
+//! each seed. `close` ends all faults, and checks liveness and linearizability.
 
 use quorate_sim::{Call, SECOND};
 

@@ -1,8 +1,12 @@
-//! The fixture of the scenarios S: a cluster of groups that join and leave, and clients that know what each key must
-//! hold.
+//! The fixture of the scenarios S: a simulated cluster whose *groups* (sets of stores to which the controller assigns
+//! shards) join and leave, and clients that know what each key must hold.
 //!
 //! Stores 1 to 3 hold the controller and are in no group once a scenario has begun. Stores 4 to 6 are group 0, stores 7
-//! to 9 group 1, and so on. No shard is moved by hand: the schedulers follow the config.
+//! to 9 group 1, and so on. No shard is moved by hand: the schedulers follow the *config*, the controller's assignment
+//! of shards to groups.
+//!
+//! `close` ends all faults, and checks liveness and linearizability. Ids such as H-05 refer to
+//! `docs/internals/scenarios.md`.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

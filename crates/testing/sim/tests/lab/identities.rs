@@ -1,4 +1,8 @@
 //! Scenarios about ids that are never reused: those of replicas (M3, M4) and of the cluster itself.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. `wish` sends an operator's request to a node, and `told` returns a request's outcome. Codes such as M3
+//! name rules in `docs/internals/rules.md`.
 
 use std::cell::RefCell;
 use std::rc::Rc;

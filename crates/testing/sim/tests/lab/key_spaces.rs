@@ -1,5 +1,8 @@
 //! Scripted tests of ordered (TiKV) key spaces: each is created once, and its regions split, move and are repaired like
 //! any other shard.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. `wish` sends an operator's request to a node, and `told` returns a request's outcome.
 
 use bytes::Bytes;
 use quorate_proto::ordered::{

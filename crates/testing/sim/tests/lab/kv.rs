@@ -1,4 +1,7 @@
 //! Scenarios K of docs/internals/scenarios.md: a replicated key-value store with clients that append and read.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability.
 
 use quorate_sim::{Call, Ended, Retry, SECOND, Setup};
 

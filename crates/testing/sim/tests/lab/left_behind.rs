@@ -1,6 +1,9 @@
 //! Unsafe recovery with an outdated survivor. A shard changes its members while one replica that stays hears nothing of
 //! it. Then the replicas that know of the change are lost, and the survivor's configuration names replicas that have
 //! erased themselves. In other seeds a majority survives, and no recovery may be offered.
+//!
+//! `wish` sends an operator's request to a node, and `told` returns a request's outcome. Codes such as P4 name rules in
+//! `docs/internals/rules.md`.
 
 use std::cell::Cell;
 

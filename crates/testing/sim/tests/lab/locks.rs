@@ -1,5 +1,8 @@
 //! Scripted tests of the locks of transactions on ordered keys, across regions and the loss of leaders: a pushed commit
 //! timestamp, a rollback without keys, and deadlocks.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. `told` returns a request's outcome. Codes such as A7 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::ordered::{
     Change, CheckStatus, Found, KeyRange, LockInfo, LockOptions, LockWait, Mutation, OrderedAnswer,

@@ -1,4 +1,7 @@
 //! Scenario X-17 of docs/internals/scenarios.md: very many writes are in flight while their shards move.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. `wish` sends an operator's request to a node.
 
 use std::collections::BTreeMap;
 

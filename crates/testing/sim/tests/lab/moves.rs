@@ -1,4 +1,8 @@
 //! Scenarios T and X of docs/internals/scenarios.md about membership changes (rules M).
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. `wish` sends an operator's request to a node, and `told` returns a request's outcome. Codes such as
+//! M1 name rules in `docs/internals/rules.md`.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,5 +1,7 @@
 //! Scripted tests of one-phase commits, whose timestamps are late while other things happen, and of the rounds in which
 //! nodes fetch timestamps (rules D4 and D5 in `docs/internals/rules.md`).
+//!
+//! `close` ends all faults, and checks liveness and linearizability. `told` returns a request's outcome.
 
 use quorate_proto::ordered::{
     Change, Found, KeyRange, LockOptions, Mutation, OrderedAnswer, OrderedError, OrderedRead, OrderedWrite,

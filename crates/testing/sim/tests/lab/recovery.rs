@@ -1,5 +1,8 @@
 //! Scenario X-15, unsafe recovery: shards that permanently lost their majority continue with what is left, and the loss
 //! report is exact.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. Ids such as X-15 refer to
+//! `docs/internals/scenarios.md`.
 
 use std::cell::Cell;
 

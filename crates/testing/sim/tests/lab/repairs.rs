@@ -1,5 +1,8 @@
 //! Scripted tests in which a replica is damaged after its shard has split or moved (P3). The replica must not vote,
 //! however often it restarts, and it must be rebuilt even though no scheduler runs.
+//!
+//! `close` ends all faults, and checks liveness and linearizability. `wish` sends an operator's request to a node. Codes
+//! such as P3 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Manage, PeerMessage};
 use quorate_sim::script::{Fate, FramePart, MILLISECOND, MessageKind};

@@ -1,5 +1,8 @@
 //! Scripted tests of the schedulers within one group: a dead store is replaced, a returning store gets its share again,
 //! and a balanced cluster is left alone.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

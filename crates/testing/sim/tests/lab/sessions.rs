@@ -1,6 +1,10 @@
 //! Scenarios for exactly-once sessions: a retried write runs once, and the session table stays small.
 //!
 //! retry after everything that can happen to a shard except a split, which `splits` covers.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. Codes such as S5 name rules in `docs/internals/rules.md`. Ids such as X-01 refer to
+//! `docs/internals/scenarios.md`.
 
 use quorate_proto::{Answer, ForwardBody, Op, Session};
 use quorate_sim::script::{CallId, Opened};

@@ -1,5 +1,8 @@
 //! Scenarios T of docs/internals/scenarios.md: cluster tests of a multi-shard store. Ticks take 50 ms, heartbeats come
 //! every 100 ms, and the election timeout is 500 ms.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -1,4 +1,7 @@
-//! Helpers for the scenarios: the seed loop, randomness, partitions, and the final checks.
+//! Helpers for the whole-cluster tests on the simulator: the seed loop, randomness, partitions, and the final checks.
+//! A *row* is one scenario, and K, T, S and X are families of them.
+//!
+//! Ids such as H-06 refer to `docs/internals/scenarios.md`.
 
 use quorate_proto::Manage;
 use quorate_random::SplitMix64;
@@ -53,7 +56,7 @@ impl Chance {
     }
 }
 
-/// Divides the nodes into two random sets, one of which may be empty, as the labs do.
+/// Divides the nodes into two random sets, one of which may be empty, as the tests of MIT 6.5840 do.
 pub(crate) fn split_in_two(world: &mut World, chance: &mut Chance) {
     let (mut a, mut b) = (Vec::new(), Vec::new());
     for node in 0..world.node_count() {

@@ -1,5 +1,8 @@
 //! Scripted tests of the schedulers with the figures that real stores report: free space, distances, loads and sizes.
 //! The controller's own tests cover the policy in depth, on a model.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,6 +1,9 @@
 //! Scenarios of docs/internals/scenarios.md for a single key-value server: exactly-once writes (K-23), versioned puts
 //! (K-25), and locks built on them (K-26). The version is the value that was read, so a versioned put is a CAS. Each
 //! scenario also runs on three servers, whose leader is killed.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,8 @@
 //! Scripted tests of zone-aware placement: replicas spread over zones and stay spread, and once no risk is reported,
 //! any one zone can fail.
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Scripted tests of what happens while a background job applies a long entry (rules A).
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply. The rules are listed in `docs/internals/rules.md`.
 
 use quorate_redis_shard::Notice;
 use quorate_sim::script::{Call, Ticket};

@@ -1,4 +1,7 @@
 //! Scripted tests of invalidation messages for client-side caching (`CLIENT TRACKING`; rules E6 and E7).
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first. `ask`
+//! sends a command to a node and checks the reply. Codes such as E6 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_redis_shard::Notice;

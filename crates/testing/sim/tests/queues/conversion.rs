@@ -1,5 +1,8 @@
 //! Scripted tests of the conversion of an older release's large keys to their new encodings. At the end of each test,
 //! the `structure` oracle looks for old encodings.
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;

@@ -1,4 +1,7 @@
 //! Scripted tests of sending messages only to the stores and workers that want them (rule E13).
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply. Codes such as E13 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{PeerMessage, PubSubMessage, Publication};
 use quorate_redis_shard::Notice;

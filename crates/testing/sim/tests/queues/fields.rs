@@ -1,4 +1,7 @@
 //! Scripted tests of the expiry of hash fields under clock faults, splits and snapshots (rules T).
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply. The rules are listed in `docs/internals/rules.md`.
 
 use quorate_model_redis::KeyEvents;
 use quorate_proto::{Topic, TopicKind};

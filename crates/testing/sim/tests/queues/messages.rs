@@ -1,4 +1,7 @@
 //! Scripted tests of pub/sub delivery across leader changes, reconnects and retries (rules E).
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply. The rules are listed in `docs/internals/rules.md`.
 
 use quorate_model_redis::KeyEvents;
 use quorate_proto::{Publication, Topic, TopicKind};

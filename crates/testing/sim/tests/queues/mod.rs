@@ -1,5 +1,7 @@
 //! Scripted tests of races that random runs rarely hit: Lua scripts, blocking commands, pub/sub, WATCH, expiry,
 //! hibernation, long entries and held upgrades (rules X, W, E, V, T, Z, A and G).
+//!
+//! The rules are listed in `docs/internals/rules.md`.
 
 /// A *scene* is a scripted test that takes a seed. Even seeds use database 0, odd seeds database 1.
 type Play = fn(u64) -> Result<(), quorate_sim::Violation>;

@@ -1,4 +1,8 @@
-//! Documents of several chunks and Bloom filters of several layers, whose replies random runs do not check.
+//! Tests of JSON documents that are stored in several chunks, and of Bloom filters with several layers. The
+//! simulator's random runs do not check their replies.
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply.
 
 use quorate_sim::{SECOND, Setup, Violation};
 

@@ -1,4 +1,7 @@
 //! Tests of sorted sets whose rank tree has several levels. The sets of random runs are too small for that.
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply.
 
 use quorate_sim::{SECOND, Setup, Violation};
 

@@ -1,4 +1,5 @@
-//! The fixture of these tests: a cluster with one shard, and helpers to send commands and check replies.
+//! The fixture of the tests in this folder: a simulated cluster, by default of three nodes and one data shard, and
+//! helpers to send Redis commands and check their replies. Even seeds use database 0, odd seeds database 1.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;

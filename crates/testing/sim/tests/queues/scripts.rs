@@ -1,5 +1,8 @@
 //! Scripted tests of Lua scripts (rules X): their order relative to other writes, retries, limits and leader changes. A
 //! *round* is a batch of scripts that one shard runs in sequence.
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first. `ask`
+//! sends a command to a node and checks the reply. Codes such as R8 name rules in `docs/internals/rules.md`.
 
 use quorate_sim::script::MILLISECOND;
 use quorate_sim::{SECOND, Violation};

@@ -1,4 +1,7 @@
 //! Scripted tests of hibernation: idle shards stop sending heartbeats, and wake when they must (rules Z).
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first. `ask`
+//! sends a command to a node and checks the reply. The rules are listed in `docs/internals/rules.md`.
 
 use quorate_proto::{PeerMessage, Topic, TopicKind};
 use quorate_raft::Role;

@@ -1,5 +1,8 @@
 //! Scripted tests of when a subscription is confirmed, and when it is ended because messages were lost (rules E4 and
 //! E5).
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply. Codes such as E4 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::KeyEvents;
 use quorate_proto::{Topic, TopicKind};

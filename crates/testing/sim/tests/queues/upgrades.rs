@@ -1,5 +1,6 @@
-//! Scripted tests of held upgrades (rules G in docs/internals/rules.md). The oracle `releases` checks throughout that no
-//! node gets, stores or switches to anything that its release lacks.
+//! Scripted tests of *held upgrades* (rules G in docs/internals/rules.md): while a store has `hold_upgrades`, the
+//! cluster switches to a newer version only at an operator's request, so nodes can be rolled back. The simulator's check
+//! `releases` ensures throughout that no node gets, stores or switches to anything that its release lacks.
 
 use quorate_proto::{CLUSTER_VERSION_MAX as NEW, CLUSTER_VERSION_MIN as OLD};
 use quorate_sim::script::MILLISECOND;

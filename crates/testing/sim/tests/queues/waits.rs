@@ -1,5 +1,8 @@
 //! Scripted tests of blocking commands (rules W): blocked clients are served once and in order, across leader changes,
 //! splits and retries.
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply. The rules are listed in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

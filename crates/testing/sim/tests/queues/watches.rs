@@ -1,4 +1,7 @@
 //! Scripted tests of WATCH (rules V): which writes abort a transaction, across pipelines, retries and leader changes.
+//!
+//! `Scene` is a simulated cluster, by default of three nodes and one data shard, which `nodes[0]` leads at first.
+//! `ask` sends a command to a node and checks the reply. Codes such as H2 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::Internal;

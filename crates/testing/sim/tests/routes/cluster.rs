@@ -1,4 +1,7 @@
-//! The simulated cluster of a route with its clients. It sends steps and lets time pass, and judges no result.
+//! The simulated cluster on which a differential test runs a random Redis program, with its clients. The `Route` gives its
+//! shape. It sends steps and lets time pass, and judges no result.
+//!
+//! A *step* is one command, transaction or script. In a *round* each client sends one pipeline of steps.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Generates single commands from the templates in `commands.txt`.
+//! Generates single Redis commands for the random programs of a differential test, from the templates in
+//! `commands.txt`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;

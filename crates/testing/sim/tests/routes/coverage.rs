@@ -1,5 +1,6 @@
-//! Counts which features have met which paths through the cluster, because equal results prove nothing about a path that
-//! no command took. Only this file looks inside the nodes. A feature and a path meet if they occur in the same round.
+//! Part of a differential test, which runs a random program in rounds on differently shaped clusters. Counts which
+//! features have met which paths through the cluster, because equal results prove nothing about a path that no command
+//! took. Only this file looks inside the nodes. A feature and a path meet if they occur in the same round.
 
 use std::collections::{BTreeMap, BTreeSet};
 

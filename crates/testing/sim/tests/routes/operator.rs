@@ -1,4 +1,6 @@
-//! An operator who changes the placement of a healthy cluster while the clients run.
+//! A simulated operator who splits, merges and moves the shards of a healthy cluster while the clients run. This is
+//! part of a differential test, in which such changes must not alter any reply. A *round* of that test has at most
+//! one change.
 
 use quorate_proto::Manage;
 use quorate_random::Rng;

@@ -1,4 +1,4 @@
-//! Checks that a connection's commands take effect in their order, on the cluster of each route.
+//! Checks that a connection's commands take effect in their order, on each *route* (shape and use of a simulated cluster).
 //!
 //! The programs of `program` cannot show that, because each client has its keys to itself. Here one client increments a few
 //! counters in turn, so the value of any of them tells roughly how far it has come. The other clients read the counters, and

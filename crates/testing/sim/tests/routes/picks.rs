@@ -1,4 +1,6 @@
-//! Random commands cannot be compared reply by reply. Instead their picks must be evenly spread on every route.
+//! Tests commands that pick at random, such as SRANDMEMBER and RANDOMKEY. Their replies cannot be compared between
+//! *routes* (shapes and uses of a simulated cluster), as those of other commands are. Instead the picks must be evenly
+//! spread on every route.
 
 use quorate_sim::SECOND;
 use quorate_testing::uniform::assert_uniform;

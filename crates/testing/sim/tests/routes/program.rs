@@ -5,7 +5,8 @@
 //! meet in log entries, batches and locks. They pass to other clients between rounds, who then invalidate cached values and
 //! retry the ONCE writes of their predecessors.
 //!
-//! Many routes are taken only by a run of similar commands. So each round draws a narrow [`Mix`] (swarm testing).
+//! Many paths through the cluster are taken only by a run of similar commands. So each round draws a narrow [`Mix`] (swarm
+//! testing).
 
 use bytes::Bytes;
 

@@ -1,4 +1,8 @@
-//! What clients are promised on every route, in terms of what the plainest route has shown them.
+//! The checks of a differential test. A random Redis *program* first runs by the *plainest route* (one node, one shard, one
+//! command at a time), and `Expected` records its results. Every other *route* (shape and use of a simulated cluster) must
+//! then show clients the same.
+//!
+//! A program consists of *rounds*, in which each client sends one pipeline of *steps* (commands, transactions or scripts).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Compares replies, and shows commands and replies in failures.
+//! Compares the replies that differently shaped clusters give to the same Redis command, and formats commands and
+//! replies for a failing test's message.
 
 use bytes::Bytes;
 use quorate_testing::resp::Reply;

@@ -1,4 +1,6 @@
-//! The routes by which a program is run: the cluster, how clients use it, and what an operator does meanwhile.
+//! The *routes* of a differential test. A random Redis *program* runs by each route, and must give the same results
+//! as by `PLAINEST`. A route is a simulated cluster, how clients use it, and what an operator does meanwhile. A
+//! *step* of a program is one command, transaction or script. ONCE is Quorate's prefix for exactly-once writes.
 
 use quorate_random::Rng;
 use quorate_resp::PipelineOrder;

@@ -1,4 +1,6 @@
-//! Makes a failing program smaller, by leaving out ever shorter runs of steps as long as it still fails.
+//! Makes a failing test program smaller, by leaving out ever shorter runs of *steps* (commands, transactions or
+//! scripts) as long as it still fails. A program is a list of rounds, in each of which every client sends one
+//! pipeline.
 
 use std::collections::BTreeSet;
 
@@ -27,6 +29,7 @@ fn ids(program: &[Round]) -> Vec<u64> {
         .collect()
 }
 
+/// The program without these steps, and without those that need one of them.
 fn without(program: &[Round], omitted: &[u64]) -> Vec<Round> {
     let omitted = BTreeSet::from_iter(omitted);
     let stays =

@@ -1,4 +1,5 @@
-//! A step of a program: one command, transaction or script, perhaps under ONCE.
+//! A *step* of a random test program, which must give the same replies on every shape of cluster: one command,
+//! transaction or script, perhaps under ONCE (Quorate's prefix for exactly-once writes).
 
 use bytes::Bytes;
 use quorate_random::Rng;
@@ -10,7 +11,7 @@ use super::replies::{Tolerance, show_command};
 pub(super) const SCRIPT: &str = "local replies, at = {}, 1 while ARGV[at] do local last = at + ARGV[at] \
     replies[#replies + 1] = redis.pcall(unpack(ARGV, at + 1, last)) at = last + 1 end return replies";
 
-/// What a program asks of the cluster. Each must meet each [`Path`](super::coverage::Path).
+/// The features that a step can use. Each must occur together with each [`Path`](super::coverage::Path).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Feature {
     Transaction,

@@ -1,4 +1,6 @@
-//! A client's gRPC calls. Each has a connection of its own to a random node, and dropping a call hangs up.
+//! A test client of etcd's API on the simulated cluster, and its gRPC calls. Each call has a connection of its own to
+//! a random node, and dropping a call hangs up. `Rules` collects what all clients see, and checks it against etcd's
+//! guarantees.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::net::SocketAddr;

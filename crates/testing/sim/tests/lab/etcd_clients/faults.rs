@@ -1,4 +1,7 @@
-//! The faults. Each has ended when its function returns.
+//! The faults that a simulated cluster suffers while etcd clients use it: crashes, shutdowns, partitions, pauses,
+//! slow background jobs, leader transfers, restores and forced recoveries. Each has ended when its function returns.
+//!
+//! A *front end* is a node's gRPC server. `set_losing_writes` tells the checker that acknowledged writes may be lost.
 
 use quorate_model_etcd::messages::etcd::Empty;
 use quorate_model_etcd::messages::inner::{BackupPage, Lease, LeasesPage, LeasesQuery, RestoreStep, State};
@@ -13,6 +16,7 @@ use super::support::Chance;
 /// The nodes that hold the key space. The others only forward.
 pub(super) const HOLDERS: [usize; 3] = [2, 3, 4];
 
+/// Injects one random fault. `shard` is that of etcd's key space.
 pub(super) fn any(stage: &mut Stage, chance: &mut Chance, shard: u64) -> Result<(), Violation> {
     let (node, us) = (
         chance.below(NODES as u64) as usize,

@@ -1,4 +1,6 @@
-//! The front end of one simulated node. It has a runtime of its own, so that it pauses and dies with its node.
+//! Runs the real etcd *front end* (the gRPC server) on one simulated node. It has a Tokio runtime of its own, so that
+//! it pauses and dies with its node. The front end and the simulator run in turns: `SimNode` queues the front end's
+//! calls, and `take_turn` passes them to the simulated store.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,6 @@
-//! Clients that keep a lease alive. They announce themselves with it, take a lock or campaign in an election.
+//! Test clients of etcd's API that keep a lease alive on a simulated cluster. They announce themselves with it, take
+//! a lock or campaign in an election. They report what they see to `rules()`, which checks it against etcd's
+//! guarantees.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -121,7 +123,7 @@ impl Session {
             .await;
     }
 
-    /// Any other failure than a passing one says that the lease or the key is gone.
+    /// A failure that is not transient says that the lease or the key is gone.
     fn failed(&self, status: &Status) {
         if !is_passing(status) {
             self.client.rules().found_gone(self.lease, status);

@@ -1,4 +1,6 @@
-//! Lets the simulated cluster, its front ends and their clients take turns, a few virtual milliseconds at a time.
+//! The fixture of the tests with etcd clients. It lets the simulated cluster, its *front ends* (the nodes' real gRPC
+//! servers) and their clients take turns, a few virtual milliseconds at a time. After each turn `Rules` checks what the
+//! clients have seen against etcd's guarantees.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

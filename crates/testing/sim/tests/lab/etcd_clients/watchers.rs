@@ -1,4 +1,6 @@
-//! Clients that write and read keys, and clients that keep a copy of all keys by a list and a watch, as Kubernetes does.
+//! Test clients of etcd's API on a simulated cluster. Some write and read keys, and others keep a copy of all keys by a
+//! list and a watch, as Kubernetes does. They report what they see to `rules()`, which checks it against etcd's
+//! guarantees.
 
 use std::rc::Rc;
 

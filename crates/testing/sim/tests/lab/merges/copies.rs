@@ -1,4 +1,7 @@
 //! Merges of two large shards, one of which is copied while it serves (F8).
+//!
+//! `close` ends all faults, and checks liveness and linearizability. `wish` sends an operator's request to a node, and
+//! `told` returns a request's outcome. Codes such as F8 name rules in `docs/internals/rules.md`.
 
 use quorate_proto::{Answer, ForwardBody, Manage, Op};
 use quorate_sim::script::{Fate, MILLISECOND, MessageKind};

@@ -1,4 +1,7 @@
 //! Scenarios about merges of shards (rules F in docs/internals/rules.md).
+//!
+//! `row` runs a test on a simulated cluster, once for each seed. `close` ends all faults, and checks liveness and
+//! linearizability. `wish` sends an operator's request to a node, and `told` returns a request's outcome.
 
 mod copies;
 mod races;

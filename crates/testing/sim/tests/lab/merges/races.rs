@@ -1,5 +1,8 @@
 //! Scenarios that hold a merge at one step, so that a single rule decides the outcome (rules F in
 //! docs/internals/rules.md).
+//!
+//! `close` ends all faults, and checks liveness and linearizability. `wish` sends an operator's request to a node, and
+//! `told` returns a request's outcome.
 
 use quorate_model_redis::slot_of;
 use quorate_proto::{Answer, ControlQuery, ForwardBody, Manage, MergeBody, Op, PeerMessage, Query};
