@@ -1,4 +1,10 @@
 //! [`Service`]: what a model does at a node, apart from any one shard.
+//!
+//! A *data model* is the code that gives the requests of a key space their meaning, such as TiKV's or etcd's
+//! (see `plugin.rs`). Its service runs on each worker (a node's thread). It may *keep* clients' requests
+//! before they are routed, for example to batch them, and send requests of its own. It does no I/O: the store
+//! gives it events, and carries out the actions that it returns. The *controller* is the shard that manages
+//! the cluster.
 
 use quorate_model_common::metrics::Counters;
 use quorate_proto::{Answer, ControlQuery};

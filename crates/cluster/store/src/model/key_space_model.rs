@@ -1,4 +1,8 @@
 //! [`Model`]: what the store must know about the rows of a key space in order to copy, split, merge and delete its shards.
+//!
+//! A *key space* is Redis's hash slots, or a set of ordered keys such as TiKV's or etcd's. A *row* is a
+//! key-value pair in the storage engine, and an *address* a slot or an ordered key. A shard's *span* is its
+//! range of addresses, and its *descriptor* the stored record of its span, members and key prefixes.
 
 use quorate_model_common::{Exported, Space, Spaces, Txn};
 use quorate_proto::Query;

@@ -1,4 +1,6 @@
-//! A read packaged with its snapshot, so that it can run on the reactor or in a background job (J1).
+//! A read packaged with its snapshot, so that it can run on the reactor (the event loop's thread) or in a
+//! background job (J1). A data model returns a `Reading` in place of an answer. The store runs it on the
+//! reactor, and moves it to a job if it exceeds its budget or needs the disk.
 //!
 //! Codes such as J1 name rules in `docs/internals/rules.md`.
 
@@ -32,7 +34,7 @@ pub enum Found {
 }
 
 impl Found {
-    /// A follower cannot answer.
+    /// The result of a read that a follower cannot answer, and that must go to the leader.
     pub const FOR_LEADER: Self = Self::Refused(Outcome::NotLeader { leader: None });
 
     /// Drops an answer that exceeds its limit. A job does so at once, since thousands of results may wait for the reactor.

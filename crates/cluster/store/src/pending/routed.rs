@@ -1,5 +1,8 @@
-//! A local client's request while it is routed to a leader and retried. The numbered rules are those of
-//! `requests/ordering_queues.rs`.
+//! A local client's request while it is routed to a leader and retried. `Routed` is the whole request with
+//! its state across attempts, and `Ticket` the part that is needed to answer it. A request's *target* is what
+//! it is routed by, such as a slot. The *coordinator* runs requests whose keys are in several shards. The
+//! numbered rules are those of `requests/ordering_queues.rs`, which keeps a connection's requests in order
+//! across retries.
 //!
 //! Codes such as S6 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,7 @@
 //! Tells operators which shards have more work than they finish, how long that work waits, and whose it is.
+//!
+//! At each tick `store::admission` passes in one `Backlog` for each client with requests that wait at a
+//! shard. Work is counted in *rows* (key-value pairs of the engine).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

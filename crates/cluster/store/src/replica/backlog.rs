@@ -1,4 +1,7 @@
-//! The committed entries that a replica has not applied yet, and the background job that is applying them, if any.
+//! The committed entries that a replica has not applied yet, and the background job that is applying them, if
+//! any. Entries go to a job if they are too large for the event loop, or need rows (key-value pairs of the
+//! engine) from the disk. `store::apply` drains the backlog. A follower may *defer* entries, to apply them in
+//! batches; those that must be applied now are *due*.
 //!
 //! Codes such as A2 name rules in `docs/internals/rules.md`.
 

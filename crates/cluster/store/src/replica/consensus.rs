@@ -1,4 +1,6 @@
-//! Creates and configures the Raft core of a replica.
+//! Creates and configures the Raft core of a replica: the consensus state machine of `quorate_raft`, inside a
+//! `Member` that also has its log and its waiting reads. A replica's `Descriptor` is its stored record of the
+//! shard's range and members.
 
 use quorate_member::{Log, Member};
 use quorate_raft::{Config, Entry, HardState, Index, SnapshotMeta, Term};
@@ -8,11 +10,13 @@ use crate::options::StoreOptions;
 use crate::pending::waiters::PendingRead;
 use crate::records::descriptor::{Applied, Descriptor, FIRST};
 
-/// A leader refuses writes while this many bytes are proposed but not applied, which bounds the memory of a stuck
-/// shard. Admission keeps clients' writes far below it, so it stops only the store's own, and allows several of the largest.
+/// A leader refuses writes while this many bytes are proposed but not applied, which bounds the memory of a
+/// stuck shard. Admission control keeps clients' writes far below this limit, so it stops only the store's
+/// own writes. It has room for several writes of the largest size.
 const UNAPPLIED_BYTES_MAX: u64 = 512 << 20;
 
-/// Creates the consensus core of a replica with this log.
+/// Creates the consensus core of a replica with this log. `base` is the position just before the first of
+/// `entries`.
 pub(crate) fn new_core(
     options: &StoreOptions,
     descriptor: &Descriptor,
@@ -56,11 +60,13 @@ pub(crate) fn config(options: &StoreOptions, descriptor: &Descriptor, applied: A
         disable_proposal_forwarding: true,
         disable_conf_change_validation: false,
         step_down_on_removal: true,
+        // Differs between replicas, so that their randomized election timeouts do.
         seed: options.seed ^ descriptor.replica.0.wrapping_mul(0x9E37_79B9_7F4A_7C15),
     }
 }
 
-/// The initial hard state of a new shard's replica. Keeps a vote that it may have cast before its data arrived.
+/// The initial hard state of a new shard's replica. Keeps a vote that it may have cast before its data
+/// arrived. Every shard's log begins at the position `FIRST`.
 pub(crate) fn first_state(before: HardState) -> HardState {
     HardState {
         term: before.term.max(FIRST.1),

@@ -1,5 +1,6 @@
-//! Decides whether a replica is idle, and counts for how long (Z1). `store::hibernation` uses this to stop the ticks of
-//! idle shards.
+//! Decides whether a replica is idle, and counts for how long (Z1). `store::hibernation` uses this to stop
+//! the ticks of idle shards, which then *hibernate*, or are *asleep*. The controller (the shard that manages
+//! the cluster) never does. A *coordinator* is a shard without keys that runs cross-shard transactions.
 //!
 //! Codes such as Z1 name rules in `docs/internals/rules.md`.
 
@@ -23,6 +24,7 @@ impl Replica {
         (self.raft.term(), self.raft.last_index())
     }
 
+    /// The values that change with any activity: a new entry, an election or a served request.
     fn mark(&self) -> ActivityMark {
         ActivityMark {
             position: self.position(),

@@ -1,5 +1,7 @@
-//! Applies the operations that are the store's own, in a shard of any model: the steps of a merge, the removal of sessions,
-//! and the controller's commands.
+//! Applies the operations that are the store's own, in a shard of any model: the steps of a merge, the
+//! removal of exactly-once sessions (the recorded answers that deduplicate retried writes), and the commands
+//! of the controller, the shard that manages the cluster. `execute.rs` passes these here, and all other
+//! commands to the shard's data model.
 
 use quorate_proto::{Answer, Command, CommandError, Op, Outcome};
 use quorate_storage::engine::EngineError;
@@ -33,7 +35,8 @@ pub(super) fn execute(
         Op::Merge(step) => apply_merge_step(models, execution, shard.descriptor.to_mut(), applied, step),
         Op::ExpireSessions { clients } => execution.expire_sessions(clients).map(Answer::Int),
         Op::DropAnswers(answers) => execution.drop_answers(answers).map(Answer::Int),
-        // The next two answer with the address at which their sender is to continue.
+        // The next two answer with the slot or key at which their sender is to continue: the same one if this
+        // shard has sessions left, and otherwise the shard's end.
         Op::ForgetSessions { slot } => {
             let are_left = execution.forget_sessions()?;
             let next = if are_left {
@@ -53,6 +56,7 @@ pub(super) fn execute(
             Ok(next.key().cloned().map_or(Answer::Nil, Answer::Bulk))
         }
         Op::Control(command) if shard.descriptor.shard == CONTROLLER => {
+            // Only the event loop has the controller's state machine, so a background job gives up here.
             let machine = execution
                 .machine
                 .as_deref_mut()

@@ -1,4 +1,7 @@
-//! The stages of a replica: whether it takes part in consensus, and what it waits for if not.
+//! The stages of a replica: whether it takes part in consensus, and what it waits for if not. Most stages
+//! wait for a write to become durable, either in the Raft log or in the *engine*, which stores the applied
+//! state. A replica that may have lost votes or entries goes through `Asking` and `StartingOver`, and then
+//! follows without voting (`Untrusted`) until it has caught up; see `repair/rebuild.rs`.
 //!
 //! Codes such as P3 name rules in `docs/internals/rules.md`.
 
@@ -14,6 +17,7 @@ pub(crate) struct VotersTerm {
     pub(crate) term: Term,
     /// The version of the membership that the voter has applied.
     pub(crate) conf_ver: u64,
+    /// The voter is not being rebuilt itself, and has applied every membership change in its log.
     pub(crate) is_sound: bool,
 }
 

@@ -1,5 +1,9 @@
-//! A replica's lifecycle transitions: creation, snapshot installation, rebuilding, forced recovery and splits. Other
-//! modules decide when one is due; the methods here change the replica.
+//! A replica's lifecycle transitions: creation, snapshot installation, rebuilding, forced recovery and
+//! splits. Other modules decide when one is due; the methods here change the replica, mostly its `Stage` (see
+//! `stage.rs`). A replica that is *rebuilt* may have lost votes or entries: it asks the other voters for
+//! their terms, resets its log, and is `untrusted` (does not vote) until it has caught up. A *forced
+//! recovery* makes it the only member of a shard that has lost its majority. Its *descriptor* is its stored
+//! record of the shard's range (*span*) and members.
 //!
 //! Codes such as P4 name rules in `docs/internals/rules.md`.
 

@@ -1,5 +1,9 @@
 //! Detects that a shard has no reachable leader, and whether that is for lack of a majority. `outage.rs` decides how
 //! long requests wait in each case.
+//!
+//! An *outage* is such a period. It is tracked at each tick for the replicas of this worker (one of the
+//! node's threads), and for shards that only other stores hold. A *neighbor* is a replica of another worker
+//! of this store.
 
 use quorate_storage::{ShardId, StoreId};
 

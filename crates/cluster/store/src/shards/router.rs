@@ -1,5 +1,11 @@
 //! The routing table: maps an address (a slot or an ordered key) to its shard, and says whether this worker has a
 //! replica of it.
+//!
+//! A *worker* is one of a node's threads, with its own shards. A shard's *span* is its range of addresses,
+//! and its *place* is here or elsewhere. Besides Redis's slots there are key spaces that are created on
+//! demand (`OnDemand`): those of ordered keys, and *unsplittable* ones, which have one shard and a
+//! pseudo-slot as their address. Those are the coordinators of cross-shard transactions, and the databases
+//! that have a *dedicated* shard.
 
 use std::collections::BTreeMap;
 

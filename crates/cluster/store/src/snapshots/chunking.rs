@@ -1,4 +1,7 @@
 //! Reads a consistent view of a shard as a sequence of snapshot chunks.
+//!
+//! `send` calls this for a Raft snapshot. The shard's data model exports the key-value pairs of the shard's
+//! *span* (its range of slots or keys) from its *spaces* (its key prefixes in the storage engine).
 
 use bytes::Bytes;
 use quorate_model_common::{Exported, Spaces};

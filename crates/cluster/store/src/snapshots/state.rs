@@ -1,4 +1,7 @@
-//! The state of the snapshot transfers in progress, for each role: sender, receiver, delegating leader and delegate.
+//! The state of the snapshot transfers in progress, for each role: sender, receiver, delegating leader and
+//! delegate. A leader may *delegate* a Raft snapshot to an up-to-date follower, which then sends it. The
+//! receiver *stages* the chunks: it writes them to its engine under an unused key prefix, and installs them
+//! after the last. `source`, `send` and `receive` have the logic.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,10 +1,12 @@
 //! The last step of a leadership transfer: delays Raft's `TimeoutNow`, by half an election timeout at most, until the old
 //! leader has finished what clients would otherwise lose. A *coordinator* commits cross-shard transactions in *batches*.
 //!
-//! - A coordinator's decided batches get their replies (C21). A coordinator that loses its leadership can only say that their
-//!   outcome is unknown. A node finds out what became of the writes under its own sessions. But a pipeline under a client's
-//!   session would get errors, because only its last write can be sent again without changing their order.
-//! - A shard applies its log and serves its reads, and then its model passes on what only a leader knows (V5).
+//! - A coordinator's decided batches get their replies (C21). A coordinator that loses its leadership can
+//!   only say that their outcome is unknown. The client's node can resolve that for writes under the
+//!   exactly-once sessions that it has opened itself. But a pipeline under a session that the client has
+//!   opened would get errors, because only its last write can be sent again without changing their order.
+//! - A shard applies its log and serves its reads, and then its data model passes on what only a leader
+//!   knows, such as the keys that clients WATCH (V5).
 //!
 //! Codes such as C21 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,8 @@
 //! Delivers the result of a finished background job or script, and resumes the component that waits for it.
+//!
+//! A *job* is work that is too long for the event loop, or needs the disk. The driver (the server or the
+//! simulator) runs it on another thread, and then calls a method here. A job's `Wake` names the component
+//! that waits.
 
 use quorate_storage::engine::EngineError;
 

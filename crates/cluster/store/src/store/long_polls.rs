@@ -1,7 +1,8 @@
 //! Delays the answers of reads that have found no change, until their shard applies another entry.
 //!
-//! The answer was true at a moment after the read arrived, so it stays linearizable however late it is sent. The wait
-//! therefore needs no leadership, and the replica does not know of it and may hibernate.
+//! The answer was true at a moment after the read arrived, so it stays linearizable however late it is sent.
+//! The wait therefore needs no leadership, and the replica does not know of it and may hibernate (stop its
+//! ticks while it is idle). A `Reader` is the read, with the way back to its client.
 
 use std::collections::BTreeMap;
 
@@ -48,6 +49,7 @@ impl LongPolls {
                     .entry(shard)
                     .or_default()
                     .push(Poll { reader, answer, seen });
+                // A follower applies entries in batches unless something waits for them.
                 context.shards.end_deferral(context.host, shard);
             }
             None => reader.answer(context, Outcome::Done(answer)),

@@ -1,7 +1,12 @@
 //! Whether a node may stop: each of its shards must keep a majority of voters that are current and can reach each other.
 //!
-//! The answer is made from reports that the stores give after the question was asked, not from the controller's map, which
-//! is a second old or more. Whatever no report confirms counts as missing.
+//! The answer is made from reports that the stores give after the question was asked, not from the shard map
+//! of the controller (the shard that manages the cluster), which is a second old or more. Whatever no report
+//! confirms counts as missing.
+//!
+//! Each store fills a `StopReport` with `report_for_stop`. The node that wants to stop (the *asker*) collects
+//! the reports, and passes them to `obstacles_to_stop`. A member is *pending* if its leader does not see it
+//! keep up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,6 +72,7 @@ pub fn obstacles_to_stop(
         .collect()
 }
 
+/// Why the shard cannot do without `store`, by its leader's report; `None` if it can.
 fn obstacle(
     store: StoreId,
     shard: &ShardHeartbeat,

@@ -1,5 +1,10 @@
 //! Follows the steps of a merge that a replica has applied, and hands the replicas of merged shards to the new one.
 //! `merge_decisions` decides a merge, and `membership::merge` describes the protocol.
+//!
+//! Each of the two shards logs a *freeze*, after which it takes no requests and its rows do not change. The
+//! merge is then either rolled back, or committed. After a commit each frozen replica is stopped, and its
+//! final state (a `Part`) goes to the worker (thread) of the new shard, where `membership::assembly` joins
+//! the two.
 
 use super::Store;
 use super::archived_logs::ArchivedLogs;
@@ -34,6 +39,7 @@ impl Store {
         host.registry().lock().written(shards[replica_index].descriptor());
         host.routes_changed();
         if shards[replica_index].descriptor().frozen().is_some() {
+            // A replica reports that it is ready for the merge only once its freeze is durable.
             host.durability.request();
             shards[replica_index].tell_model(host, ShardEvent::Interrupted(Interruption::Split));
             return self.merge_decisions().drive_merge(times, replica_index);
@@ -50,6 +56,8 @@ impl Store {
 
     /// Stops a replica that this store is merging, and passes it to the worker of the new shard.
     pub(super) fn retire(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
+        // If the cluster has an archive (a continuous backup), the replica's log is kept until it is copied
+        // there.
         let end = self.archived_ms().and_then(|_| {
             ArchivedLogs::log_end(
                 &self.shards[replica_index],

@@ -1,4 +1,9 @@
-//! Opening a store: creates its replicas from what the engine and the log hold.
+//! Opens a store when its node starts: creates its *workers* (a `Store` for each thread) and their replicas
+//! from what the *engine* (the applied state) and the Raft logs hold. The two become durable independently,
+//! so this also finishes the steps that a crash has interrupted. A replica's *descriptor* is its record in
+//! the engine, and a *tombstone* records that it was removed. One that may have lost votes or entries is
+//! *quarantined*: it does not vote until it is rebuilt, and a *mark* in the engine says so. An *orphan* is a
+//! replica that was lost with the engine. A *space* is a key prefix in the engine.
 //!
 //! Codes such as P1 name rules in `docs/internals/rules.md`.
 

@@ -1,5 +1,7 @@
-//! Hands out transaction timestamps in one round trip, at the replicas of the controller (shard 0; D5). The leader *offers*
-//! timestamps without confirming its leadership. The other replicas report their terms, so that the asking node can.
+//! The timestamp oracle, like that of TiKV's Placement Driver: hands out transaction timestamps in one round
+//! trip (D5). It runs at the replicas of the *controller*, shard 0, which manages the cluster. The leader
+//! *offers* timestamps without confirming its leadership. The asking node confirms it instead: it asks the
+//! other replicas for their terms, and uses the offer only if a majority of the voters has no higher term.
 //!
 //! Codes such as D5 name rules in `docs/internals/rules.md`.
 
@@ -9,8 +11,8 @@ use crate::model::rsm::{CONTROLLER, Leadership, Response, StateMachine};
 use crate::replica::Replica;
 use crate::time::Times;
 
-/// Answers a query from this replica's state, without confirming anything. Otherwise returns the ordinary read that takes its
-/// place.
+/// Answers a query from this replica's state, without confirming anything. If no offer is possible, returns
+/// as `Err` the ordinary linearizable read that `leader_requests` is to run instead.
 #[inline(never)]
 pub(super) fn answer(
     machine: &mut dyn StateMachine,
@@ -34,7 +36,9 @@ pub(super) fn answer(
     }))
 }
 
-/// Hands out timestamps, unless the leader must reserve more first, or a majority of its voters is not a quorum.
+/// Hands out timestamps, unless the leader must first reserve more through its log. Nor does it offer any in
+/// a joint configuration or if it is no voter, because the asking node counts a simple majority that includes
+/// the leader.
 fn offer(
     machine: &mut dyn StateMachine,
     replica: &Replica,
@@ -48,7 +52,8 @@ fn offer(
         return None;
     }
     let now_us = times.mono_us;
-    // A term's window is reserved by an entry of that term, so the leader has applied all earlier changes of members.
+    // The range of timestamps that a term may hand out is reserved by an entry of that term, so the leader
+    // has applied all earlier changes of members.
     match machine.timestamps(Leadership { term, now_us }, count) {
         Response::Answer(Answer::Int(first)) => Some(OracleAnswer::Offer {
             first: first as u64,

@@ -1,5 +1,7 @@
-//! The components of a store that serving a read needs. They are borrowed separately from the read queues, so that the
-//! queues' methods can take them as an argument. A `replica_index` is a replica's position in [`Shards`].
+//! Runs a read against a replica's data model, on the event loop if its budget of rows (key-value pairs of
+//! the engine) allows that, and otherwise returns it as a background *job*. `ReadContext` has the components
+//! of the store that this needs. They are borrowed separately from the read queues, so that the queues'
+//! methods can take them as an argument. A `replica_index` is a replica's position in [`Shards`].
 //!
 //! Codes such as J1 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,9 @@
 //! A read that the store has begun to serve, and the ways by which its answer goes back to its client.
+//!
+//! `read_queue` keeps a `Reader` for each read that it cannot answer at once, and through it renews the
+//! read's deadline, answers it or fails it. The client may be on this *worker* (one of a node's threads), on
+//! another worker, or on another node. An *ordering queue* has the requests of one connection that must keep
+//! their order; a read that cannot be answered here returns to that queue for a retry.
 
 use quorate_proto::Outcome;
 use quorate_raft::Term;
@@ -38,9 +43,9 @@ pub(super) enum Sender {
 /// How a read is known to the worker that has its client.
 #[derive(Clone, Copy)]
 pub(super) enum Caller {
-    /// That is this worker, and the driver has given the read this id.
+    /// This worker has the client, and the driver (the server or the simulator) has given the read this id.
     Client(RequestId),
-    /// It has forwarded the read under this id. The store may be this one.
+    /// A worker of the named store, which may be this store, has forwarded the read under this id.
     Forward(StoreId, u64),
 }
 
@@ -104,7 +109,8 @@ impl Reader {
         }
     }
 
-    /// Who takes turns for the read; `None` for the store's own.
+    /// The tenant and client to which fair scheduling (`read_turns`) charges the read; `None` for the store's
+    /// own reads.
     pub(super) fn owner(&self, context: &ReadContext<'_>) -> Option<Owner> {
         let client = match self {
             Self::Leader(read, _) => read.client,
@@ -117,7 +123,7 @@ impl Reader {
         Some((tenant, client))
     }
 
-    /// `own` is this store.
+    /// The id under which the client's worker knows the read, if anybody waits for it. `own` is this store.
     pub(super) fn caller(&self, own: StoreId) -> Option<Caller> {
         let waiter = match self {
             Self::Leader(read, _) => &read.waiter,
@@ -135,6 +141,7 @@ impl Reader {
         }
     }
 
+    /// Extends the read's deadline, because what it waits for made progress at `progress_us`.
     pub(super) fn renew(&mut self, context: &mut ReadContext<'_>, progress_us: u64, now_us: u64) {
         let host = &mut *context.host;
         match self {
@@ -150,7 +157,7 @@ impl Reader {
                 ..
             } => host.renew(waiter, deadline, progress_us, now_us),
             Self::Unrouted { deadline, .. } => host.renew(&Waiter::None, deadline, progress_us, now_us),
-            // Its worker keeps it like a forwarded request.
+            // The client's worker keeps a deadline too, as for a forwarded request, and must extend it.
             Self::Follower { read, .. } => {
                 let store = host.id();
                 if read.deadline.renew(progress_us, now_us) {
@@ -175,7 +182,8 @@ impl Reader {
         }
     }
 
-    /// The place of the replica that has confirmed the read, unless it was deposed or split since.
+    /// The index in `Shards` of the replica that has confirmed the read, unless it was deposed or split
+    /// since.
     pub(super) fn leader(&self, context: &ReadContext<'_>) -> Option<(usize, &PendingRead)> {
         let Self::Leader(read, leadership) = self else {
             return None;

@@ -1,4 +1,7 @@
-//! The store's periodic work: Raft ticks, timeouts, expiry, log compaction, and the timers of all other components.
+//! The store's periodic work: Raft ticks, timeouts, expiry, log compaction, and the timers of all other
+//! components. A tick comes every 50 ms by default, on each *worker*: one of the node's threads, with its own
+//! shards. `Store::tick` first visits each replica that is awake, and then the components that span shards.
+//! Idle replicas *hibernate*: they get no Raft ticks, and only a few are visited each time.
 //!
 //! Codes such as A16 name rules in `docs/internals/rules.md`.
 
@@ -21,8 +24,8 @@ use crate::time::Times;
 const GC_TICKS: u64 = 4;
 
 impl Store {
-    /// Called before each tick. If that tick sends a heartbeat, `measure` is asked for the traffic of the whole node since
-    /// it was last asked.
+    /// Called before each tick. If that tick sends a heartbeat to the controller (the shard that manages the
+    /// cluster), `measure` is asked for the traffic of the whole node since it was last asked.
     pub fn report_traffic(&mut self, measure: impl FnOnce() -> Traffic) {
         self.control.report_traffic(&self.host, measure);
     }
@@ -34,7 +37,8 @@ impl Store {
         self.hibernation
             .tick(&mut self.host, &mut self.shards, times, now_ms)?;
         self.visit_hibernating(times);
-        // Before the replicas, which must end these requests in this tick if a pause has used up their time.
+        // The data models' services may release requests now. They go before the replicas, which must end
+        // those requests in this tick if a pause of the process has used up their time.
         self.tell_services(times, ServiceEvent::Tick)?;
         for nth in 0..self.shards.awake_indexes().len() {
             let replica_index = self.shards.awake_indexes()[nth];
@@ -150,7 +154,7 @@ impl Store {
         })?)
     }
 
-    /// Ticks the core, if the replica takes part.
+    /// Ticks the Raft core, if the replica takes part in consensus.
     fn tick_core(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
         let (host, shards) = (&mut self.host, &mut self.shards);
         if shards[replica_index].is_being_rebuilt() {

@@ -1,4 +1,9 @@
 //! Counts shards that have fewer replicas than they should, or replicas that lag, for operators.
+//!
+//! A member is *pending* if its leader cannot count on it: it is unreachable, new, silent or far behind, or
+//! gets a snapshot. The *controller* is the shard that manages the cluster. A *worker* is one of a node's
+//! threads; it knows its own replicas, those of the other workers (*neighbors*), and the remaining shards
+//! from their leaders' reports.
 
 use quorate_proto::{OnDemand, ShardInfo};
 use quorate_raft::ReplicaId;
@@ -57,8 +62,9 @@ impl Store {
             .or(self.host.team.others()[FIRST_WORKER].replicas)
     }
 
-    /// How many shards have fewer replicas than they should, counting only those on this store and on connected ones,
-    /// unless their disk hangs. In the shards that are led here, pending replicas do not count either. `None` until the controller has told how many there should be.
+    /// How many shards have fewer replicas than they should, counting only those on this store and on
+    /// connected ones, unless their disk hangs. In the shards that are led here, pending replicas do not
+    /// count either. `None` until the controller has said how many there should be.
     #[must_use]
     pub fn under_replicated(&self) -> Option<u64> {
         let replicas = self.replicas()?;

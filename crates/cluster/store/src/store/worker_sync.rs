@@ -1,5 +1,7 @@
-//! Keeps the other workers of the store up to date on this worker's state: its condition, its replicas and the users.
-//! It remembers what was sent last, and sends only changes.
+//! Keeps the other workers (threads) of the store up to date on this worker's state: its `Condition` (cluster
+//! version, disk health and the like), its replicas, so that they can route requests to them, and the ACL
+//! users. `Store::mail` calls this whenever the messages for other workers are collected. It remembers what
+//! was sent last, and sends only changes.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +17,13 @@ use crate::users::UserCopy;
 use crate::workers::neighbors::{Change, Neighbor};
 use crate::workers::notes::{Condition, Note, UserLease};
 
-/// A shard's time changes with every write, so it is sent only once in this many ticks.
+/// A shard's time (the wall-clock time in its newest applied entry) changes with every write, so it is sent
+/// only once in this many ticks.
 const TIME_TICKS: u64 = 20;
 
-/// The part of a replica's state that is sent as soon as it changes. Members and slots change only with the epoch.
+/// The part of a replica's state that is sent as soon as it changes. Members and slots change only with the
+/// epoch. The last pair is the key prefix of the shard's data, and whether other shards may have keys under
+/// that prefix.
 type ReplicaSummary = (
     ReplicaId,
     Epoch,
@@ -37,6 +42,7 @@ pub(crate) struct WorkerSync {
     replicas: BTreeMap<ShardId, (ReplicaSummary, u64)>,
     /// The routes' version and the tick at the last comparison.
     looked: Option<(u64, u64)>,
+    /// The tick from which the shards' times are sent again.
     times_due: u64,
 }
 
@@ -55,6 +61,8 @@ impl WorkerSync {
         }
     }
 
+    /// Reports the replicas that have changed or gone. Hibernating (idle) ones are compared only a few at a
+    /// time.
     pub(crate) fn replicas(&mut self, host: &mut Host, shards: &Shards) {
         let now = (host.routes_version(), host.ticks());
         if self.looked.replace(now) == Some(now) {

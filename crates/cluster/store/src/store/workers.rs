@@ -1,4 +1,7 @@
-//! Sends and receives the messages between a store's workers: the threads among which its shards are divided (rules K).
+//! Sends and receives the messages between a store's workers: the threads among which its shards are divided
+//! (rules K). Each worker has its own `Store`, and a `Note` is one such message. The *first* worker also
+//! handles what concerns the whole node, such as the disk's health and the ACL users. A *link* identifies one
+//! connection to a peer, so that messages of an earlier connection can be dropped.
 //!
 //! Codes such as K4 name rules in `docs/internals/rules.md`.
 
@@ -111,6 +114,8 @@ impl Store {
         self.run_queues(times)
     }
 
+    /// Takes in the changes of another worker's replicas (*neighbors*), and resumes the requests that can now
+    /// be routed.
     fn neighbors_changed(&mut self, changes: &[Change]) {
         let rerouted = self.shards.take_changes(changes);
         if !rerouted.is_empty() {
