@@ -2,6 +2,12 @@
 //! subscribers.
 //!
 //! Codes such as A3 name rules in `docs/internals/rules.md`.
+//!
+//! `shard` calls this on every replica. The parameter `batch` is the transaction in which consecutive log
+//! entries run; it is unrelated to a *cross-shard batch*, whose two-phase commit logs `Stage`, `Prepare` and
+//! `Finish` here. A command does not change the replica's in-memory state. It leaves *notes*, which are
+//! taken, along with its changed *rows* (key-value pairs of the engine), once those are written. A *sweep* is
+//! an entry that removes expired or deleted data.
 
 use bytes::Bytes;
 use quorate_model_redis::watches::{Hidden, Lookups};
@@ -127,6 +133,8 @@ impl Redis {
         Ok(answer)
     }
 
+    /// Applies the recorded effects of scripts or a gathered pipeline, which the leader ran before it
+    /// proposed them.
     pub(crate) fn apply_effects(
         &mut self,
         batch: &mut Execution<'_>,
@@ -156,7 +164,9 @@ impl Redis {
         op: &Op,
     ) -> Result<Answer, EngineError> {
         let mut keys = Keys::for_write(&mut batch.txn, descriptor.space, time, &mut self.generations, 0);
-        // The controller grants subscribers no lease, so its events would hold up those of other shards.
+        // The controller (the shard that manages the cluster) publishes no keyspace events. It grants
+        // subscribers' nodes no delivery lease (see `pubsub::inbox`), so its events would hold up those of
+        // other shards.
         if !self.is_controller {
             keys.key_events = batch.notifications.key_events;
         }
@@ -172,6 +182,7 @@ impl Redis {
         Ok(answer)
     }
 
+    /// Carries out a side effect of an applied command on the in-memory state.
     pub(crate) fn take_note(&mut self, outbox: &mut Outbox, shard: &ShardState<'_>, note: Note) {
         let leads = shard.raft.role() == Role::Leader;
         match note {
@@ -200,6 +211,8 @@ impl Redis {
         }
     }
 
+    /// The reads that WATCH needs of the state before these entries; `None` if it needs none, or a note has
+    /// their result.
     #[inline]
     pub(crate) fn lookups(&self, descriptor: &Descriptor, notes: &ModelNotes) -> Option<Lookups> {
         if !self.sequencer.watches.needs_lookups() {

@@ -1,6 +1,11 @@
 //! The cluster-wide table of subscriptions: how many clients of each store subscribe to each channel or pattern.
 //!
 //! Codes such as E15 name rules in `docs/internals/rules.md`.
+//!
+//! A *store* is a node, and a *worker* one of its threads. The table gives PUBLISH its count of receivers,
+//! and says where a message must be sent. Matching patterns can be slow, so the *reactor* (the worker's event
+//! loop) has a budget for it in each iteration (*turn*), which a `Searcher` keeps. Background jobs do the
+//! rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +62,7 @@ pub(crate) fn each_channel(publication: &Publication, mut visit: impl FnMut(Topi
         Publication::KeyEvent { .. } | Publication::FieldEvent { .. } => {
             // The subscribers' nodes may know a newer setting, so all channels count.
             for notification in publication.notifications(KeyEvents(u16::MAX)) {
-                // Some clients count databases from the cluster's second one.
+                // In single mode, clients call the cluster's database 1 "0", and its database 0 "15".
                 let database = notification.database;
                 for shown in [database, database.checked_sub(1).unwrap_or(DATABASES - 1)] {
                     visit(TopicKind::Channel, &notification.channel(shown));

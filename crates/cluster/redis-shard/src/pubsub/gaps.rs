@@ -12,8 +12,9 @@ use quorate_raft::{Index, Term};
 use quorate_storage::ShardId;
 use quorate_store::FIRST;
 
-/// For each shard, the entry up to which all messages have arrived or are known to be lost. Reset at the first
-/// subscriber, because it is not kept current without probes.
+/// For each shard, the entry up to which all messages have arrived or are known to be lost. Reset at the
+/// first subscriber, because only a worker with subscribers keeps it current, by probing the other stores
+/// (see `listening`).
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     known: BTreeMap<ShardId, (Term, Index)>,

@@ -1,4 +1,5 @@
-//! Helpers that send a publish/subscribe message to one store, to all stores, or to this store's other workers.
+//! Helpers that send a publish/subscribe message to one store (node), to all stores, or to this store's other
+//! workers (threads). A message for a store that is not connected is dropped.
 
 use quorate_proto::{PeerMessage, PubSubMessage};
 use quorate_storage::StoreId;

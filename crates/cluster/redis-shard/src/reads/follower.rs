@@ -1,4 +1,7 @@
-//! Follower reads: which reads need nothing but the applied rows, and how a follower serves them (R6).
+//! Follower reads: which reads need nothing but the applied rows, and how a follower serves them (R6). A
+//! *row* is a key-value pair of the storage engine, and a *view* a snapshot of it. The store has already made
+//! sure that the follower has applied enough. `Query::Run` has Redis commands for database 0, and `RunIn` for
+//! another database.
 //!
 //! Codes such as R6 name rules in `docs/internals/rules.md`.
 
@@ -8,7 +11,8 @@ use quorate_storage::engine::{EngineError, View};
 use quorate_store::redis_hooks::Found;
 use quorate_store::{Applied, Descriptor};
 
-/// Whether a follower may try a request. Only a leader keeps watches, waits, and the views of listings and backups.
+/// Whether a follower may try a request. Only a leader keeps watched keys, blocked clients, and the views
+/// from which KEYS and backups read.
 pub(crate) fn suits_follower(query: &Query) -> bool {
     match query {
         Query::Get { .. }
@@ -16,7 +20,8 @@ pub(crate) fn suits_follower(query: &Query) -> bool {
         | Query::StrLen { .. }
         | Query::GetRange { .. }
         | Query::Deadline { .. } => true,
-        // A batch may lock one of the slots after the read index was given, which only the leader would know (C15).
+        // A cross-shard transaction may lock one of the slots after the read index was given, which only the
+        // leader would know (C15).
         Query::Run(run) if kv::has_several_slots(run) => false,
         Query::Run(run) | Query::RunIn(RunIn { run, .. }) => {
             run.watched.is_empty()

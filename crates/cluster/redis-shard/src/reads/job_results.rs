@@ -15,9 +15,10 @@ pub(crate) enum Finding {
     Expired(u8, Bytes),
     /// The beginning of a long reply, and the state from which the rest is to be read.
     FirstPart(Part, Snapshot, (Spaces, ReadTime)),
-    /// The fingerprints of a WATCH, and the marks that its keys got when the view was taken.
+    /// The fingerprints of the values of a WATCH, and the marks (version tokens) that its keys got when the
+    /// read took its snapshot.
     Watched(Answer, Vec<u128>),
-    /// The rows for a `LockSlots`.
+    /// The rows for a `LockSlots`, by which a coordinator of cross-shard transactions locks and fetches keys.
     Fetched(Answer),
 }
 

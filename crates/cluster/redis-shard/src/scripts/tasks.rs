@@ -1,5 +1,7 @@
 //! The work that is handed to the driver (the server or the simulator), to run on a thread with a Lua
-//! interpreter: a shard's scripts, a read-only script, or a pass over a cross-shard batch.
+//! interpreter: a shard's scripts, a read-only script, or a *pass*: one execution of a batch of cross-shard
+//! transactions at their coordinator. The driver turns the store's `Task` into a `Round`, runs it, and hands
+//! the result back.
 //!
 //! Codes such as X3 name rules in `docs/internals/rules.md`.
 
