@@ -1,4 +1,8 @@
 //! What a connection adds to a request for the store: who asks, and under which settings.
+//!
+//! The *store* is the layer that routes a request to its shard's leader. A request's *target* is what it is
+//! routed by, such as a slot, and its *body* the read or write itself. The *reply queue* has an entry for
+//! each request in flight.
 
 use quorate_model_redis::request::{Request, wire};
 use quorate_proto::{Destination, ForwardBody, Session};
@@ -78,7 +82,8 @@ impl Envelope {
         }
     }
 
-    /// Encodes a typed request for the store.
+    /// Encodes a Redis request for its destination: a shard, or the coordinator of cross-shard transactions.
+    /// One that must not be answered with MOVED is forwarded, whatever the connection's mode.
     #[inline]
     pub(crate) fn encode(mut self, request: Request, destination: Destination) -> ClientRequest {
         let (body, may_redirect) = wire::encode(request, destination, self.stream);

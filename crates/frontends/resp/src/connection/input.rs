@@ -1,4 +1,7 @@
 //! The input buffer: bytes that a client has sent and that have not run yet.
+//!
+//! While backpressure (`flow_control`) stops a connection's commands, its input is still *read ahead*, and is
+//! kept apart until parsing resumes. An argument is *announced* once its length has arrived.
 
 use std::collections::VecDeque;
 
@@ -117,6 +120,7 @@ impl Input {
         self.bytes() == 0 && !self.parser.is_inside()
     }
 
+    /// Appends received bytes. `is_ahead` says that parsing is stopped, so that they are only kept.
     pub(crate) fn push(&mut self, bytes: &[u8], is_ahead: bool) {
         if !is_ahead && !self.has_ahead() {
             self.buffer.extend_from_slice(bytes);

@@ -5,7 +5,8 @@
 
 use crate::wire::Args;
 
-/// Invariant: while a command runs alone, the reply queue has no other command.
+/// Why a connection's next command may not begin yet. Invariant: while a command runs alone, the reply queue
+/// (the connection's commands in flight) has no other command.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
     /// The postponed command, which is executed again when all earlier ones have ended.
@@ -14,7 +15,8 @@ pub(crate) struct Order {
     /// Nothing runs until the driver (the server's event loop) reports a change: the node's copy of the users is
     /// confirmed to be current, or a CLIENT PAUSE has ended.
     pub(crate) is_held: bool,
-    /// The entry id of the multi-step command that still has requests to send.
+    /// The id in the reply queue of a command with several requests, such as MGET, that has not sent them all
+    /// yet.
     sending: Option<u32>,
 }
 

@@ -1,4 +1,6 @@
-//! The incremental request parser.
+//! The incremental parser of clients' RESP requests: arrays of bulk strings, or inline lines. It keeps its
+//! position between calls, and returns arguments as slices of the input buffer. A request that is too large
+//! is *skipped*: read to its end and discarded, so that its client still gets an error reply.
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_proto::limits;

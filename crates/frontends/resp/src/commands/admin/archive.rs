@@ -1,4 +1,7 @@
-//! QUORATE ARCHIVE: the steps that `quorate archive` sends.
+//! QUORATE ARCHIVE: the steps that `quorate archive` (the *archiver*) sends. It keeps a continuous backup: a
+//! *base* of each shard (its whole state, read with OPEN, PAGE and CLOSE), and the log entries after that
+//! (LOG, or ENDED for a shard that a merge has ended). It reports its progress to the *controller*, the shard
+//! that manages the cluster.
 //!
 //! Any node forwards a step to the leader of its shard. Answers are bulk strings in the binary encoding that nodes use
 //! among themselves.
@@ -32,6 +35,7 @@ const TIMEOUT_MS: u32 = 2_000;
 pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let number = |at| u64::try_from(integer(args.get(at))?).map_err(|_| Failure::NotAnInteger);
     let view = || integer(args.get(4));
+    // The shard by which the request is routed, if that may differ from the one whose log is read.
     let mut carrier = None;
     let word = args.iter().nth(2).unwrap_or_default().to_ascii_lowercase();
     let query = match (word.as_slice(), args.len()) {
@@ -65,6 +69,8 @@ pub(super) fn archive(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
             index: Index(number(4)?),
             term: Term(number(5)?),
         },
+        // The last argument is not a store's id, but a position in `stores_to_ask`. The reply is OK if the
+        // position is past the last store.
         (b"log" | b"ended", 7) => {
             let (shard, index, term) = (
                 arguments::shard(args.get(3))?,

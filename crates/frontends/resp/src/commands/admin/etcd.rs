@@ -1,4 +1,6 @@
-//! QUORATE ETCD: creates, shows, changes and deletes etcd's key spaces. `quorate ctl etcd` sends it.
+//! QUORATE ETCD: creates, shows, changes and deletes etcd's key spaces. `quorate ctl etcd` sends it. Quorate
+//! also speaks etcd's protocol, and a *key space* is a named, separate set of etcd keys with a quota of its
+//! own.
 
 use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT};
 use quorate_model_etcd::Name;
@@ -19,6 +21,7 @@ pub(super) fn etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let bytes = || u64::try_from(integer(args.get(4))?).map_err(|_| Failure::NotAnInteger);
     let admin = match args.len() {
         3 if args.is(2, "watches") => {
+            // `true`: asks all nodes.
             ctx.ask_clients(ClientsQuery::Survey(Subject::EtcdWatches), true);
             return Ok(());
         }
@@ -30,6 +33,8 @@ pub(super) fn etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         _ => return Err(USAGE),
     };
     let name = Name::parse(args.get(3)).map_err(|_| Failure::Fixed("ERR invalid name of a key space"))?;
+    // The users that are bound to the key space are disabled first. The command then runs again, and finds
+    // none.
     if admin == Admin::Delete
         && let Some(eviction) = ctx.node.access.users.eviction(&name)
     {

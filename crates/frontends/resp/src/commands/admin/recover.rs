@@ -1,4 +1,8 @@
 //! QUORATE RECOVER: unsafe recovery of shards that have permanently lost their majority.
+//!
+//! The operator names the lost *stores* (nodes). Each such shard then continues with one surviving replica,
+//! which may lose acknowledged writes. Both subcommands go to the controller, the shard that manages the
+//! cluster.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,10 @@
 //!
 //! The store's [`Blocked`](quorate_redis_shard::Blocked) sees these waits as one, which ends when the first is woken or when
 //! all have timed out.
+//!
+//! A *wait* is a long poll that a shard's leader answers when one of the keys has data, which it then
+//! *reserves* for this client. A `Part` is one request for the store. The *coordinator* runs cross-shard
+//! transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

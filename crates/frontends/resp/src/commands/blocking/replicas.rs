@@ -1,4 +1,7 @@
 //! WAIT and WAITAOF, which block until enough replicas of every shard have the earlier writes.
+//!
+//! The node asks each shard's leader how many replicas have its writes, and replies with the least count. It
+//! asks a shard again until that has enough replicas or the client's timeout has passed.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +17,7 @@ use crate::connection::{CommandContext, Part, WaitContext};
 use crate::failure::{Failure, Handled};
 use crate::wire::{Args, parse_i64};
 
-/// A WAIT or WAITAOF, which asks the shards at once.
+/// A WAIT or WAITAOF, which asks the shards concurrently.
 #[derive(Debug)]
 struct Replicas {
     wanted: u32,

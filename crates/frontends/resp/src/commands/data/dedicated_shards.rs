@@ -1,8 +1,9 @@
 //! Special cases for databases that have a dedicated shard.
 //!
 //! Databases 1 to 15 share the shard of slot 0 unless one is moved to its own. The store routes every request
-//! that names its database. This module handles the rest: requests that name none, commands on two databases, and
-//! FLUSHALL.
+//! that names its database. This module handles the rest: requests that name none, commands on two databases,
+//! and FLUSHALL. These databases are not divided by slots, so the code calls each an `Unsplittable`.
+//! `NodeView` is this node's view of the cluster, and `Routing` a connection's settings.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::databases_of;

@@ -1,4 +1,7 @@
 //! RANDOMKEY outside transactions: gets the pages that the model's [`KeySampler`] asks for from the shards.
+//!
+//! A *page* is a run of consecutive keys of a shard, as SCAN reads them. The sampler asks in *rounds* of
+//! concurrent requests until it has picked a key.
 
 use quorate_model_redis::commands::key_sampler::{KeySampler, Page, Sampling};
 use quorate_proto::{Answer, ScanPosition};

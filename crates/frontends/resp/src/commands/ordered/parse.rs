@@ -1,4 +1,6 @@
-//! Parses RAW and TXN commands into requests.
+//! Parses RAW and TXN commands into requests. These are Quorate's own commands on the sorted keys that TiKV's
+//! clients use: RAW reads and writes them directly, and TXN has the steps of Percolator transactions, which
+//! the client coordinates.
 
 use std::ops::Range;
 

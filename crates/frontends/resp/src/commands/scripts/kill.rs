@@ -1,4 +1,5 @@
-//! SCRIPT KILL and FUNCTION KILL. A script runs at its shard's leader or at the coordinator, so all of them are asked.
+//! SCRIPT KILL and FUNCTION KILL. A script runs at its shard's leader or at a coordinator of cross-shard
+//! transactions, so all of them are asked.
 
 use quorate_proto::{Answer, ForwardBody, Query};
 use quorate_store::{ClientOutcome, ShardRoute};
@@ -14,6 +15,8 @@ const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
 /// SCRIPT KILL and FUNCTION KILL
 pub(crate) fn kill(ctx: &mut CommandContext<'_>, _args: &Args) -> Handled {
     let kill = || ForwardBody::Read(Query::KillScript);
+    // The shards without slots in which scripts run: coordinators, and databases that have a shard of their
+    // own.
     let is_unsplittable =
         |route: &&ShardRoute| ctx.allows_cross_shard() && route.span.as_unsplittable().is_some();
     let unsplittables = ctx.node.regions.iter().filter(is_unsplittable);

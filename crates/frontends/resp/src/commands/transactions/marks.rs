@@ -1,4 +1,7 @@
-//! Fetches the marks of the keys of a WATCH or WATCHMARK: the version tokens by which EXEC later detects a change.
+//! Fetches the marks of the keys of a WATCH or WATCHMARK: the version tokens by which EXEC later detects a
+//! change. That takes one request, or one for each key if the keys are in several slots of database 0 (the
+//! only sharded one) and the connection allows that. A `Shape` says how a shard's answer becomes the client's
+//! reply.
 
 use quorate_model_redis::request::{Step, Work, wire};
 use quorate_model_redis::slot_of;

@@ -1,4 +1,6 @@
-//! Encodes the controller's listings (QUORATE MAP, REGISTRY and others) as RESP.
+//! Encodes the controller's listings (QUORATE MAP, REGISTRY and others) as RESP. The *controller* is the
+//! shard that manages the cluster. A *listing* is a table that it reports to operators, such as that of all
+//! shards or all nodes.
 
 use bytes::Bytes;
 use quorate_api::{Field, Listing};
