@@ -1,5 +1,9 @@
 //! What a worker keeps about its clients besides their sessions: the buffers between the sessions and the store, and the
 //! tables of subscribers and tracked keys.
+//!
+//! A *worker* is one of a node's event loops. A *session* is the state of one Redis connection, and the
+//! *store* is the state machine that runs the worker's shards. The *driver* (the server or the simulator)
+//! owns both.
 
 use std::borrow::BorrowMut;
 
@@ -13,7 +17,7 @@ use crate::trackers::Trackers;
 pub struct Clients {
     pub(crate) subscribers: Subscribers,
     pub(crate) trackers: Trackers,
-    /// The version of the routes against which sharded subscriptions were last checked.
+    /// The version of the slot map against which sharded subscriptions were last checked.
     pub(crate) routes_version: u64,
     /// Replies that wait for the next iteration of the event loop, because this one's time slice is used up.
     pub(crate) postponed: Vec<(RequestId, ClientOutcome)>,
@@ -60,6 +64,8 @@ impl Clients {
         };
         session.set_time(times.mono_us);
         work(session, &mut context);
+        // Reads that the store has deferred, because their answers were too long for the client, may go on
+        // now.
         while let Some((read, bytes_max)) = session.resume() {
             S::borrow_mut(store).resume(read, bytes_max);
         }

@@ -1,4 +1,7 @@
-//! Pub/sub delivery: sends published messages and keyspace notifications to this worker's subscribers.
+//! Pub/sub delivery: sends published messages and keyspace notifications to this worker's subscribers. A
+//! *worker* is one of a node's event loops. Its *store* runs its shards and collects the cluster's messages,
+//! along with *notices*, for example that some were lost. A *session* is a connection's state, and its
+//! *place* (`at`) its index in the table of the *driver*: the server or the simulator.
 //!
 //! Redis has no way to tell a subscriber that it has missed a message, so a subscriber that may have missed one is
 //! disconnected.

@@ -1,4 +1,6 @@
-//! The tracking table for client-side caching: which connections of a worker have read which keys.
+//! The tracking table for client-side caching (CLIENT TRACKING): which connections of a worker (one of a
+//! node's event loops) have read which keys, or follow which prefixes in BCAST mode. `tracking` looks changed
+//! keys up here. A connection is known by its `u32` id, and a key by its `u64` hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

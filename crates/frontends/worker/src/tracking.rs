@@ -1,6 +1,9 @@
 //! Client-side caching (CLIENT TRACKING): sends invalidations to the clients that have read a changed key.
 //!
-//! With REDIRECT they go to another client of the node, which may belong to another worker.
+//! With REDIRECT they go to another client of the node, which may belong to another *worker* (event-loop
+//! thread). A *session* is a connection's state, and its *place* (`at`) its index in the table of the
+//! *driver*: the server or the simulator. The *store*, which runs the worker's shards, reports the changed
+//! keys.
 
 use bytes::Bytes;
 use quorate_redis_shard::RedisInput;
@@ -116,6 +119,7 @@ fn end_tracking<D: Driver>(driver: &mut D, connection: u32) -> Result<(), D::Err
     report_prefixes(driver)
 }
 
+/// Invalidates these keys in a client's cache, or with `None` the whole cache.
 fn invalidate(driver: &mut impl Driver, connection: u32, keys: Option<&[Bytes]>) {
     push_to(driver, connection, |session, context| {
         session.invalidate(keys, &context.node.access)
