@@ -1,5 +1,6 @@
-//! Dumps users into a backup and restores them. A dump uses the table's stored encoding, with every user's salt given
-//! explicitly.
+//! Dumps users into a backup and restores them. A dump uses the table's stored encoding, with every user's
+//! salt given explicitly. In a table, password hashes are by default salted with the cluster's id, which
+//! differs in a restored cluster.
 
 use crate::rule::{ChangeError, has_spaces};
 use crate::table::{BYTES_MAX, DEFAULT, Table};
@@ -82,6 +83,7 @@ impl Restored {
     pub(crate) fn apply(&self, table: &mut Table, number: u64) {
         for mut user in self.users.iter().cloned() {
             if table.takes(&user, self.existing) {
+                // A replaced user keeps `born`, so that its connections stay logged in.
                 user.born = table.get(&user.name).map_or(number, |known| known.born);
                 table.put(user);
             }

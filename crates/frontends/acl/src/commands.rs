@@ -1,4 +1,7 @@
-//! The set of commands that a selector allows: built from rules such as `+@read -get`, and described by them again.
+//! The set of commands that an ACL selector allows: built from rules such as `+@read -get`, and described by
+//! them again. The *catalog* is the fixed list of Redis 7.0's commands. Two kinds of commands lie outside it.
+//! Unless a rule names them, they follow commands of the catalog: each of `OWN` follows its *counterpart*,
+//! and a *later* one (of a newer Redis or a module) is allowed if all its *peers* are.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -72,6 +72,7 @@ impl Login {
     pub fn under(&self, table: &Table) -> Option<Self> {
         table
             .get(&self.user.name)
+            // A user that was deleted and created again under the same name is another one.
             .filter(|user| user.born == self.user.born)
             .map(Self::new)
     }
@@ -82,7 +83,8 @@ impl Login {
         &self.user
     }
 
-    /// Whether the user may run every command, so that its rules need not be checked. Grants are checked all the same.
+    /// Whether the user may run every command, so that its rules need not be checked. Its grants (which
+    /// protocols' key spaces it may use) are checked all the same.
     #[must_use]
     pub fn allows_all(&self) -> bool {
         self.allows_all
