@@ -1,4 +1,7 @@
-//! How commands open a collection by its key, and write it back.
+//! How commands open a collection by its key, and write it back. A *collection* is a list, set, sorted set,
+//! hash or stream. `Keys` is a command's access to its database, within a transaction. A key's *row* in the
+//! storage engine holds a `Stored`: its type, its expiry time (*deadline*) and a *payload*. The payload has a
+//! small collection whole, or the header of a large one whose elements have rows of their own.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -90,6 +93,7 @@ impl Keys<'_, '_> {
             is_chunked: false,
             payload: payload.into(),
         };
+        // The fields of a hash have deadlines too, so its place in the expiry index may have changed.
         if T::KIND == Kind::Hash {
             self.move_deadline(key, before.and_then(Stored::due_ms), stored.due_ms());
         }

@@ -1,4 +1,8 @@
 //! Checks the packed elements of a list or a stream, for tests and the simulator.
+//!
+//! A large one packs many elements into each *page* of a B+tree (see `sequence`), and a page is a *row*
+//! (key-value pair) of the storage engine. The *payload* is the part of the key's value that has the links to
+//! the topmost of those pages.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;

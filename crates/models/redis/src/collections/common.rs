@@ -1,4 +1,8 @@
 //! Size limits and helpers that all collection types share.
+//!
+//! A *small* collection is stored whole in the *payload* of its key's value. A *large* one has *rows*
+//! (key-value pairs of the storage engine) of its own. A *sweep* is a log entry that removes expired or
+//! deleted data.
 
 use bytes::Bytes;
 use quorate_proto::limits;

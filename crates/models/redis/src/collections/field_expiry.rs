@@ -1,5 +1,8 @@
 //! Expiry of hash fields. Fields expire when a write opens their hash, when a read asks for them, or in a
-//! sweep (rules T).
+//! *sweep*: a log entry by which the leader removes expired data (rules T). A field is *due* once its expiry
+//! time (*deadline*) has passed. Any number can be due at once, so all are hidden immediately but removed a
+//! few at a time; those that are left are the hash's *backlog*. A read cannot write, so it ends with
+//! `Stop::Expired`, and is repeated after the fields have expired through the log.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 

@@ -1,4 +1,8 @@
 //! Makes a whole collection of [`Members`] at once, in [buckets](super::buckets) where they fit.
+//!
+//! Commands such as COPY and SUNIONSTORE use this. A member's *position* is its hash, and the positions are
+//! divided into ranges of one width. A *bucket* is one row of the storage engine with all members of a range.
+//! If they are too few or too large for that, each gets a row of its own.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -12,13 +16,15 @@ use crate::keys::{Keys, Steps};
 use crate::layout::EncodingLevel;
 use crate::txn::Order;
 
-/// A collection with fewer members than this gets no buckets, and a range with fewer than the next.
+/// A collection with fewer members than this gets no buckets.
 const MEMBERS_MIN: usize = 256;
+/// A range with fewer members than this gets no bucket.
 const IN_BUCKET_MIN: usize = 4;
 
 /// A new collection that takes its members in the order of their positions.
 struct Filling {
-    /// It knows of no bucket until the end, since no member is added to a range that has one.
+    /// These are told of the buckets only in `finish`. That is safe, since no member is added to a range that
+    /// has one.
     members: Members,
     slot: u16,
     /// `None` if the members are too long for buckets.

@@ -1,5 +1,9 @@
 //! A view of a collection's members that hides the backlog: the expired fields of a hash whose rows are not
 //! removed yet.
+//!
+//! A hash keeps its fields' expiry times (*deadlines*) as the scores of a sorted set, which tells which
+//! fields to hide. A member's *position* is its hash: the order in which a large collection stores its
+//! members, and the cursor of HSCAN.
 
 use std::ops::Range;
 
@@ -214,7 +218,8 @@ impl<'c> Live<'c> {
                 picked => return Ok(picked),
             }
         }
-        // The deadlines do not have the fields that never expire, so only a scan reaches all. Older revisions prefer some.
+        // The deadlines do not have the fields that never expire, so only a scan reaches all. Commands of an
+        // older revision skip this, and pick unevenly.
         if picks > 0 && keys.follows_redis_8_8() {
             let count = self.count(keys)?;
             if count > ranks.end - ranks.start {

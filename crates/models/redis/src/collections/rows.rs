@@ -1,5 +1,9 @@
 //! Access to the rows of one large collection, by names relative to its generation (the number in the keys of its
 //! rows).
+//!
+//! A *row* is a key-value pair of the storage engine, an LSM tree. A removed row leaves a *tombstone* that
+//! slows scans down, so removals are counted. After many, a collection is *rebuilt* under a new generation,
+//! or *rehashed* (see `rehash`).
 
 use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::{EngineError, Pair, Pairs, ScanHint, View as _};

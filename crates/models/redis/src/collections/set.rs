@@ -1,4 +1,6 @@
-//! Sets.
+//! Redis's sets, stored as `Members`: the map from members to values that hashes and sorted sets use too.
+//! Redis lists a small set of integers in ascending order (its intset encoding), and this file reproduces
+//! that order.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;

@@ -1,5 +1,9 @@
 //! Backfill: the initial count of the keys that a shard had before it kept statistics. It goes through the
 //! log in steps, between which other writes run.
+//!
+//! The statistics are the stored counts that answer DBSIZE. `Progress` is the stored position of the
+//! backfill; writes keep the counts of the keys before it current (see `update`). The last step also builds
+//! the shard's total, and the bitmap *pages* that say which slots have keys.
 
 use std::ops::Range;
 

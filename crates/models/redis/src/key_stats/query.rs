@@ -1,5 +1,9 @@
 //! Answers DBSIZE and speeds up SCAN from the stored counts. Where that is not possible, the caller scans the
 //! keys, with the same result.
+//!
+//! The counts include keys that have expired but that no *sweep* (a log entry) has removed yet. Those are
+//! found in the *expiry index*, which lists keys by deadline, and subtracted. A *bucket* is a slot in
+//! database 0, and a range of hashes in the others. The *coordinator* runs cross-shard transactions.
 
 use std::iter;
 use std::ops::Range;

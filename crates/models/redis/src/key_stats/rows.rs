@@ -1,5 +1,6 @@
-//! How counts are stored. A count of zero has no row, so a flush, which switches to an empty space (row prefix), resets
-//! all counts.
+//! How a shard's counts of keys, which answer DBSIZE, are stored as *rows* (key-value pairs of the storage
+//! engine). A count of zero has no row, so a flush, which switches to an empty space (row prefix), resets all
+//! counts.
 
 use std::ops::{AddAssign, Range, Sub};
 

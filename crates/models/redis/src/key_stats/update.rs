@@ -1,4 +1,9 @@
-//! Updates the counts after a batch of writes, and in a split or merge.
+//! Updates a shard's stored counts of keys, which answer DBSIZE, after a batch of writes and in a split or
+//! merge. Commands do not maintain the counts. `settle` compares each changed *row* (key-value pair of the
+//! engine) with its old value *beneath* the transaction. Keys are counted in total and by *bucket*: a slot in
+//! database 0, a range of hashes in the others. A bitmap, stored in *pages*, says which buckets have keys.
+//! `Progress` says how far the initial count has got. A *mark*, or watermark, is where the live entries of an
+//! expiry index begin. A *space* is a prefix of a shard's rows.
 
 use std::ops::Range;
 use std::vec;
@@ -163,7 +168,8 @@ fn plus<Row>(mut count: Count, keys: &[(Row, Count)]) -> Count {
     count
 }
 
-/// Records that the counts of a new dedicated shard are complete. [`settle`] has kept them for its staged keys.
+/// Records that the counts are complete in the new shard to which a database has moved. [`settle`] has kept
+/// them while its keys were copied there.
 pub(crate) fn dedicate(txn: &mut Txn<'_>, child: Space, slots: Range<u16>) {
     Progress::Complete(slots).save(txn, child);
 }

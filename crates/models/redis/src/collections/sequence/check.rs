@@ -1,4 +1,8 @@
 //! Checks the invariants of a [`Sequence`], for tests and the simulator.
+//!
+//! A sequence is the B+tree that stores a large list or stream. Each page must match its *summary* (the
+//! totals that the link to it states), be within its size limit and be linked only once, and the elements'
+//! keys must not descend.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Reads a part of a [`Sequence`] in either direction, a page at a time.
+//!
+//! A sequence is the B+tree that stores a large list or stream. Its pages are *inline* in the key's own
+//! value, or *rows* of the storage engine. Elements are selected by index, or by key, such as a stream's ids.
 
 use std::ops::{Range, RangeInclusive};
 

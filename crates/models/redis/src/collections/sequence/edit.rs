@@ -1,4 +1,10 @@
 //! The writes of a [`Sequence`], and how items pass between its inline pages and its rows.
+//!
+//! A sequence is the B+tree that stores a large list or stream; `mod.rs` has a diagram. A *page* has *items*:
+//! elements at height 0, and links to lower pages above that. For each height, a small *inline* page at
+//! either end is kept in the key's own value, so that most pushes and pops touch nothing else. Every other
+//! page is a *row* of the storage engine. Items *spill* to rows when an inline page overflows, and *refill*
+//! it when it runs empty.
 
 use std::ops::Range;
 
@@ -53,7 +59,7 @@ impl Sequence {
         })
     }
 
-    /// Puts an element before the one at an index below the length, or in its place.
+    /// Puts an element before the one at an index below the length, or with `replaces` in its place.
     pub(crate) fn put(
         &mut self,
         rows: &mut Rows,

@@ -1,4 +1,9 @@
 //! Writes and removes the rows of a [`Sequence`](super::Sequence), and changes the pages on the path to an element.
+//!
+//! A sequence is the B+tree that stores a large list or stream. A *page* has *items*: elements at height 0,
+//! and links to lower pages above that. Each page here is one *row* of the storage engine; `edit` has the
+//! *inline* pages in the key's own value. A link has the page's number, a *summary* (such as its count of
+//! elements), and a *stamp* that is new with each write of the page.
 
 use std::ops::Range;
 

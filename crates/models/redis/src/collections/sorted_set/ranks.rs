@@ -1,4 +1,6 @@
-//! Access to a large sorted set by rank.
+//! Access to a large sorted set by rank. The set's index is a B+tree that counts its entries, keyed by score
+//! and then member. Its pages are among the set's `Rows` in the storage engine, which are read through
+//! `Keys`, a command's access to its database.
 
 use std::ops::Range;
 

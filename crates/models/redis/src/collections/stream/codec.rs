@@ -1,4 +1,6 @@
-//! The kinds of a stream's rows, and the encoding of the fields within them.
+//! The kinds of a stream's rows, and the encoding of the fields within them. A *row* is a key-value pair, and
+//! its *name* is its key within the stream. The constants at the end are the first bytes of names; the table
+//! in `mod.rs` says what each kind of row holds.
 
 use bytes::{Buf as _, Bytes};
 use quorate_storage::engine::EngineError;

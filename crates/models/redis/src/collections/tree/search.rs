@@ -1,4 +1,9 @@
 //! Finds entries of a collection's counted B+tree, by key or by rank.
+//!
+//! The tree indexes a large collection, such as a sorted set by score. Each *page* is a row of the storage
+//! engine, and has *cells*: entries in a leaf, and otherwise subtrees with their counts. The *coordinator*
+//! runs cross-shard transactions on rows that it fetches from the shards, so each page that it lacks costs a
+//! round trip.
 
 use std::cmp::Ordering;
 use std::ops::Range;
