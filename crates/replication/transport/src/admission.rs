@@ -1,4 +1,8 @@
-//! Admission of peers: checks the protocol version, cluster, store id and incarnation in a handshake (P7).
+//! Admission of peers: checks the protocol version, cluster, store id and incarnation in a handshake (P7). A
+//! *store* is a node's persistent identity. Its *incarnation* is drawn when its data directory is formatted,
+//! so a node that returns with a wiped disk, and has forgotten its votes, can be refused. The *cluster
+//! version* says which features the nodes may use during a rolling upgrade. The *controller* is the shard
+//! that manages the cluster.
 //!
 //! Codes such as P7 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,6 @@
-//! The receiving side of a connection: its buffer, and the messages in it. It uses no socket, so the simulator runs it too.
+//! The receiving side of a connection to another node: its buffer, and the messages in it. They arrive in
+//! *frames*, each a checksummed header and a payload. The payload has whole messages, or a *piece* of a long
+//! one. It uses no socket, so the simulator runs it too.
 
 use std::io::{self, ErrorKind, Read};
 

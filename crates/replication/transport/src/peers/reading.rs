@@ -1,4 +1,6 @@
-//! Reads the input of a connection and turns it into messages.
+//! Reads the input of a connection to another node when the event loop reports its socket as ready. Until the
+//! connection is up, the input is *greetings*, the messages of the handshake. From then on it is messages for
+//! the caller.
 
 use mio::event::Event;
 
@@ -69,6 +71,8 @@ impl<M: PeerCodec> Peers<M> {
                     connection.inbox.clear();
                     return Ok(());
                 }
+                // An extra connection for a worker thread is not read until the main connection to its peer
+                // is up.
                 Phase::Parked => return Ok(()),
                 Phase::AwaitHello | Phase::AwaitAccept(_) | Phase::AwaitWorkerLinks(..) => {
                     let Some(greeting) = connection.take_greeting()? else {

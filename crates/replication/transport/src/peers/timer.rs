@@ -9,6 +9,7 @@ impl<M: PeerCodec> Peers<M> {
     /// Sends pings, closes silent connections and dials. To be called every 10 to 50 ms.
     pub fn on_timer(&mut self, now_us: u64, out: &mut Vec<PeerEvent<M>>) {
         self.now_us = now_us;
+        // After a pause of this process, the peers' silence proves nothing.
         let paused = self
             .timer_us
             .is_some_and(|last| now_us.saturating_sub(last) >= PAUSE_US_MIN);
