@@ -1,6 +1,9 @@
 //! Reports the panics that have failed a request instead of the node (O4).
 //!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
+//!
+//! A panic in a command is caught, and travels as an `EngineError`, so that a bug in one command does not
+//! stop the node.
 
 use quorate_model_common::panics::is_panic;
 use quorate_proto::{Answer, CommandError, Outcome};

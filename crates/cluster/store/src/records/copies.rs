@@ -1,4 +1,6 @@
-//! This store's note of how recent the cluster's archive and last backup are.
+//! The engine record of how recent the cluster's *copies* are: its archive (a continuous backup of the logs)
+//! and its last backup. After a restart, the store knows from it which log entries the archive still needs.
+//! `control/copies.rs` keeps it current.
 
 use bytes::Bytes;
 use quorate_proto::{Copies, decode_copies, encode_copies};

@@ -1,4 +1,7 @@
 //! The record that the Raft log still has the entries of a removed replica, because an archive may lack them.
+//!
+//! The *archiver* copies each shard's log entries to the *archive*, a continuous backup. This record in the
+//! engine tells a restarted node to load those entries again; see `store/ended_logs.rs`.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_proto::{ArchiveAnswer, LogPage, Merge, decode_archive_answer, encode_archive_answer};

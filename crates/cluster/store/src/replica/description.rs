@@ -1,4 +1,5 @@
-//! Describes a log entry for an operator, who has to know which command has ended a node.
+//! Describes a log entry for an operator, who has to know which command has ended a node's process.
+//! `execute.rs` registers the description before it applies an entry that has no limit on its work.
 
 use std::fmt::Write as _;
 

@@ -1,5 +1,7 @@
-//! Applies committed entries to a shard's state that belongs to no Raft group, with the code that replicas use. The
-//! replay of an archive needs that.
+//! Applies committed entries to a shard's state that belongs to no Raft group, with the code that replicas
+//! use. A restore from an archive (a continuous backup) needs that: see `replay.rs`. A *run* is a series of
+//! entries that are executed together, a *row* a key-value pair of the engine, and a *space* a key prefix
+//! there.
 
 use quorate_model_common::txn::Spilling;
 use quorate_model_common::{Budgeted, sessions};
@@ -78,6 +80,7 @@ impl Detached {
             let (key, value) = sessions::totals_record(self.descriptor.sessions, &self.sessions);
             batch.changes.push((key, Some(value)));
         }
+        // A flush has switched the shard to a new space.
         if !executed.dropped.is_empty() {
             (self.descriptor.space, self.descriptor.is_shared) = (executed.space, false);
         }

@@ -1,6 +1,6 @@
 //! Chooses the stores of each shard when a cluster begins. Every store computes the same result.
 
-/// The most replicas of the controller's shard. They are on the first stores.
+/// The most replicas of the shard of the controller, which manages the cluster. They are on the first stores.
 pub(crate) const CONTROLLER_REPLICAS: usize = 3;
 
 /// The stores of each shard, as positions in the cluster's list. The controller's shard comes first.

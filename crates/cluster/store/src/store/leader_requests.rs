@@ -1,8 +1,10 @@
 //! The entry point of requests at a shard's leader.
 //!
-//! Once it is admitted (see `admission`), a write is checked against its exactly-once session, the model's admission rules and the free disk space, and then
-//! goes to the replica to be proposed. A read is confirmed by the lease or a read index, and then served. Either may
-//! first have to wait in the shard's model.
+//! Once it is admitted (see `admission`), a write is checked against its exactly-once session, the model's
+//! admission rules and the free disk space, and then goes to the replica to be proposed. A read is confirmed
+//! by the lease or a read index, and then served. Either may first have to wait in the shard's *model*, the
+//! code that gives its commands their meaning. `in_order` says that earlier requests of the same connection
+//! may still be under way. A `Waiter` says who gets a request's outcome.
 //!
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
@@ -32,6 +34,7 @@ impl Store {
     /// Takes a request of a client of this node.
     pub(super) fn client(&mut self, times: Times, mut request: ClientRequest) -> Result<(), StoreError> {
         let deadline = Deadline::new(times.mono_us, request.timeout_ms, request.limit_ms);
+        // The fast path: a write without a session may skip routing if this worker leads its shard.
         if let (Target::Slot(slot), ForwardBody::Write(_), None) =
             (request.target, &request.body, request.session)
             && self.write_at_leader(
@@ -45,7 +48,8 @@ impl Store {
         {
             return Ok(());
         }
-        // Services see no request for a hash slot, which must be cheap.
+        // The models' services may intercept a request before it is routed. Those for a hash slot must be
+        // cheap, and skip them.
         if !matches!(request.target, Target::Slot(_)) {
             match self.offer_to_services(times, request) {
                 Some(passed) => request = passed,
@@ -188,7 +192,7 @@ impl Store {
                     }
                     return Ok(());
                 }
-                // The shard's span is no matter of its model.
+                // This asks only about the shard's range, so the model has no reason to make it wait.
                 if matches!(read.query, Query::ConfirmMerge(_)) {
                     return self.lead_read(times, replica_index, Follows::log_if(in_order), read);
                 }
@@ -204,7 +208,7 @@ impl Store {
         }
     }
 
-    /// What a read must follow that has not waited in its shard's model.
+    /// Which earlier writes a read must wait for, if the shard's model has not intercepted it.
     #[inline]
     fn followed_by(&self, read: &PendingRead) -> Follows {
         if !read.in_order {
@@ -233,8 +237,9 @@ impl Store {
             session,
             fingerprint: host.models.fingerprint(&op),
         });
-        // It has an answer for each key, which only its entry looks up. A full disk must not refuse a retry, so then
-        // it is left to the coordinator.
+        // Some writes record an answer for each key, and those answers are looked up only when the write's
+        // entry is applied. So a retry cannot be recognized here. A full disk must not refuse a retry, so the
+        // write then goes to the coordinator of cross-shard transactions.
         let is_each = properties::has_answer_per_key(&op);
         if is_each && replica.is_out_of_space(host, &op) {
             host.answer(

@@ -1,5 +1,8 @@
-//! Decides a merge whose left shard is frozen, and finds the replicas of shards that were merged (rules F).
-//! `membership::merge` describes the protocol.
+//! Decides a merge whose left shard is frozen, and finds the replicas of shards that were merged (rules F). A
+//! *frozen* shard has logged that it takes no more requests. The left shard's leader asks all replicas of
+//! both shards whether they are ready, and logs a commit or a rollback. The right shard's leader follows that
+//! decision. A *space* is the key prefix of a shard's data in the engine. `membership::merge` describes the
+//! protocol.
 //!
 //! A replica needs no entry to learn that its shard has ended. The existence of a shard that replaces it is proof enough,
 //! and the routing table collects the reports of all shards.
@@ -99,7 +102,8 @@ impl MergeDecisions<'_> {
             }
             Some((plan @ MergePlan::Deciding(_), true)) => {
                 replica.plan_merge(plan);
-                // If Raft has refused the entry, a rollback is as good. Otherwise it comes too late to count.
+                // If Raft has refused the earlier decision, a rollback is as good. Otherwise the rollback
+                // follows that decision in the log, and has no effect.
                 self.decide(times, replica_index, MergeStep::Rollback(merge.merged));
                 return Ok(());
             }

@@ -16,8 +16,9 @@ use crate::replica::execute_ahead::LookAhead;
 use crate::replica::reads::Follows;
 use crate::time::Times;
 
-/// A model runs no request while the log holds more cost than this, which is about 128 MiB. Such requests are admitted before
-/// anybody knows how large their effects are, and Raft refuses a leader that is too far ahead.
+/// A model runs no request while the log holds more unapplied work than this, counted in rows (key-value
+/// pairs). That is about 128 MiB. Such requests are admitted before anybody knows how large their effects
+/// are, and Raft refuses a leader that is too far ahead.
 const LOG_ROWS_MAX: u64 = 2 << 20;
 
 impl Store {
@@ -65,8 +66,8 @@ impl Store {
         }
     }
 
-    /// Whether none of the shard's messages is in flight. A split or merge must wait for that, because the new shard would
-    /// know nothing of them (E12).
+    /// Whether none of the shard's Pub/Sub messages is in flight. A split or merge must wait for that,
+    /// because the new shard would know nothing of them (E12).
     fn may_split(&self, replica_index: usize) -> bool {
         let replica = &self.shards[replica_index];
         !self.host.model_status.awaits_deliveries
@@ -74,14 +75,16 @@ impl Store {
                 && self.worker_model.has_delivered(replica.descriptor().shard)
     }
 
-    /// Tells the worker's model that all writes taken so far are in the Raft log, after [`Released::OnceLogged`].
+    /// Tells the worker's model (the part of Redis's model that spans shards, and starts scripts) that all
+    /// writes taken so far are in the Raft log, after [`Released::OnceLogged`].
     pub(super) fn report_logged(&mut self, times: Times, replica_index: usize) -> Result<(), StoreError> {
         let replica = &mut self.shards[replica_index];
         if replica.log_rows() > LOG_ROWS_MAX {
             return Ok(());
         }
         let log = replica.raft.log();
-        // A read that was served in this turn may have taken a write.
+        // A read that was served in this iteration of the event loop may have caused a write that is not in
+        // the log yet.
         if !replica.serves() || log.base().0.0 + log.len() != replica.last_taken().0 {
             replica.mark_dirty(&mut self.host);
             return Ok(());

@@ -1,4 +1,5 @@
-//! Assigns shards to the workers of a store, and routes incoming peer messages to the right worker.
+//! Assigns shards to the workers of a store, and routes incoming peer messages to the right worker. A *store*
+//! is one node, and its *workers* are threads, each with its own shards and Raft log.
 //!
 //! Codes such as K1 name rules in `docs/internals/rules.md`.
 
@@ -33,7 +34,7 @@ pub fn worker_of(shard: ShardId, count: usize) -> usize {
 /// (K5).
 pub(crate) fn is_relayed(message: &PeerMessage) -> bool {
     match message {
-        // These take the bulk connection.
+        // These take the separate connection for snapshots and long answers.
         PeerMessage::SnapshotChunk(_) | PeerMessage::SnapshotAck(_) => true,
         PeerMessage::Response(response) => {
             matches!(&response.outcome, Outcome::Done(answer) if answer.bytes() >= BULK_ANSWER_BYTES_MIN)

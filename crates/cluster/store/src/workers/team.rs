@@ -1,5 +1,6 @@
-//! One worker's connection to the other workers of its store: shared state, their last known status, and outgoing
-//! messages.
+//! One worker's connection to the other workers of its store: shared state, their last known status, and
+//! outgoing messages. A *store* is one node, and its *workers* are the threads among which its shards are
+//! divided.
 
 use super::division::Worker;
 use super::notes::{Condition, Note, WorkerMessage};
@@ -19,9 +20,11 @@ pub(crate) struct Team {
 /// The state that the workers of a store share, apart from the engine.
 #[derive(Clone)]
 pub(crate) struct Common {
+    /// The replicas of all workers, and their ranges.
     pub(crate) registry: Shared<Registry>,
     /// This space (key prefix) and all above it have never been used in the engine.
     pub(crate) next_space: Shared<u32>,
+    /// The data that belongs to no shard any more, and is not deleted yet.
     pub(crate) undeleted: Undeleted,
     /// The highest version of the cluster that a worker has written to the engine.
     pub(crate) version: Shared<u16>,
