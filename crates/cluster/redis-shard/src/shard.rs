@@ -1,5 +1,8 @@
-//! Implements `ShardModel` for Redis: the calls that the generic store makes on one replica of a shard, to apply entries,
-//! serve reads and do background work. Most only delegate to the module that has their subject.
+//! Implements `ShardModel` for Redis: the calls that the generic store makes on one replica of a shard, to
+//! apply entries, serve reads and do background work. Most only delegate to the module that has their
+//! subject. The trait documents each call. The `sequencer` is the leader's concurrency control, which makes
+//! requests wait for locks, scripts and blocked clients. A *sweep* is a log entry that removes expired or
+//! deleted data. `is_controller` marks the shard that manages the cluster.
 //!
 //! Codes such as V5 name rules in `docs/internals/rules.md`.
 

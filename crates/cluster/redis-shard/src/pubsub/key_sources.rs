@@ -1,8 +1,10 @@
 //! The receiving side of invalidations for client-side caching: detects that a changed key may have gone unreported
 //! (E7).
 //!
-//! That happens when a report is lost, or a leader changes, disconnects or falls silent. Each method returns true in
-//! such a case, and the clients must then drop their whole caches.
+//! That happens when a report is lost, or a leader changes, disconnects or falls silent. Each method returns
+//! true in such a case, and the clients must then drop their whole caches. Each *worker* (thread) of each
+//! *store* (node) numbers its reports. The receiving worker regularly sends them all a *probe*. The answer,
+//! an *echo*, has the sender's last number and the shards that it leads, each with its *span* of slots.
 //!
 //! Codes such as E7 name rules in `docs/internals/rules.md`.
 

@@ -1,7 +1,9 @@
 //! Serves Redis reads from the applied state, at a leader whose leadership is confirmed.
 //!
-//! `serve_on_reactor` answers on the event loop (the *reactor*). If that would block or take too long, `reading` packs the
-//! read up for a background job, and `take_finding` finishes it with the job's result.
+//! `serve_on_reactor` answers on the event loop (the *reactor*). If that would block or take too long,
+//! `reading` packs the read up for a background job, and `take_finding` finishes it with the job's result.
+//! The `sequencer` is the leader's concurrency control, and a *batch* a set of cross-shard transactions that
+//! lock keys and commit together. A *view* is a snapshot of the storage engine.
 //!
 //! Codes such as T2 name rules in `docs/internals/rules.md`.
 
@@ -73,6 +75,7 @@ impl Redis {
                     self.sequencer.optimistic_reads.validate(shard, request),
                 ));
             }
+            // The read would combine a key from before a batch with a later write to another key.
             _ if self.sequencer.would_tear(read, shard.applied.index) => {
                 return Ok(match &read.query {
                     Query::Run(run) if kv::has_several_slots(run) => Served::AfterQueue(None),
