@@ -1,7 +1,8 @@
 //! QUORATE BACKUP, RESTORE and USERS: the steps that `quorate backup` and `quorate restore` send.
 //!
-//! A backup opens a view (a consistent snapshot) of each shard and reads it page by page. A step that names a slot goes
-//! to the shard of that slot.
+//! A backup opens a view (a consistent snapshot) of each shard and reads it page by page. A step that names a
+//! slot goes to the shard of that slot. A restore makes each shard FORGET its exactly-once sessions, and
+//! LOADs the keys. A *dedicated* shard has one of the databases 1 to 15 alone, and a *store* is a node.
 
 use quorate_acl::{Change, Existing, Login, Restored};
 use quorate_api::arguments;

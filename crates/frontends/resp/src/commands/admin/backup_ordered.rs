@@ -1,4 +1,7 @@
-//! QUORATE BACKUP ORDERED and RESTORE ORDERED: the backup steps for the ordered key spaces `raw`, `txn` and `etcd`.
+//! QUORATE BACKUP ORDERED and RESTORE ORDERED: the steps that `quorate backup` and `quorate restore` send for
+//! the sorted keys of TiKV's clients (the key spaces `raw` and `txn`) and of etcd's. A *view* is a snapshot
+//! of a shard, which is opened, read in pages, kept alive and closed. The *controller* is the shard that
+//! manages the cluster.
 //!
 //! Their calls and answers are passed as bulk strings in the binary encoding that nodes use among themselves.
 
@@ -61,6 +64,7 @@ pub(crate) fn backup(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         (b"close", 6) => of_raw(BackupStep::Close { view: view()? })?,
         (b"etcd", 6..) => etcd_view(ctx, args)?,
         (b"timestamp", 4) => ForwardBody::Read(Query::TxnTimestamps { count: 1 }),
+        // Keeps garbage collection from removing the versions that a read at this timestamp needs.
         (b"hold", 6) => {
             ctx.audit(args);
             let (at, ttl_ms) = (number(args, 4)?, number(args, 5)?);

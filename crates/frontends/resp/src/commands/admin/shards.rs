@@ -1,6 +1,9 @@
 //! QUORATE REPLICA, TRANSFER, SPLIT, ATOMIC and STORES: change and list the shards and their stores.
 //!
-//! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the connection.
+//! Any node accepts these commands and forwards them to the shard's leader, whatever the mode of the
+//! connection. A *store* is a node. A shard's *border* is the slot or key at which it begins. A *dedicated*
+//! shard has one of the databases 1 to 15 alone. The *controller*, shard 0, manages the cluster, and its
+//! *scheduler* splits and merges shards.
 
 use quorate_api::arguments;
 use quorate_proto::{DiskReport, ForwardBody, Manage, Unsplittable};

@@ -1,6 +1,8 @@
 //! MGET, EXISTS, MSET and DEL in database 0, whose keys may lie in any shards.
 //!
-//! The reads are split by shard, and see one consistent state (`validated_read`). A write is one atomic request.
+//! The reads are split by shard, and see one consistent state (`validated_read`). A write is one atomic
+//! request. A `Part` is one request for a shard. The *fast path* answers reads without any request, if this
+//! worker (event-loop thread) leads their shards.
 //!
 //! Codes such as S5 name rules in `docs/internals/rules.md`.
 
@@ -112,8 +114,9 @@ fn read_each(
         ctx.reply(|writer| reply.write(writer));
         return Ok(());
     }
-    // Under the full order, a command with several requests stalls its connection. As one request it can be gathered. Over
-    // several shards that would need the coordinator.
+    // If the pipeline is fully ordered, a command with several requests stalls its connection. As one request
+    // it can be sent together with its neighbors in the pipeline. But for keys in several shards, that
+    // request would need the coordinator of cross-shard transactions.
     let is_pipelined = read_from != ReadFrom::Stale && ctx.keeps_full_order() && ctx.follows_others();
     if is_pipelined && is_in_one_shard(ctx, args) {
         return data::send_whole(ctx, spec, args);

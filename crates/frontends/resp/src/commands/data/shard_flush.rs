@@ -74,7 +74,8 @@ impl ShardFlush {
         true
     }
 
-    /// The requests for the refused slots, once all outcomes are in, as far as their shards have no flushed slots.
+    /// The requests for the refused slots, once all outcomes are in, where their shards have no flushed
+    /// slots. The other ranges go to `by_key`.
     fn ask_again(&mut self) -> Vec<Part> {
         let reported = std::mem::take(&mut self.reported);
         let mut ranges = Vec::new();

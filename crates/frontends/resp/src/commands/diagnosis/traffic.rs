@@ -1,5 +1,6 @@
-//! Samples Redis commands for this node's next heartbeat to the controller. Its schedulers, which place and split shards,
-//! learn from them where clients connect, and which slots they use together.
+//! Samples Redis commands for this node's next heartbeat to the controller, the shard that manages the
+//! cluster. Its schedulers, which place and split shards, learn from the samples where clients connect, and
+//! which slots they use together.
 
 use quorate_model_redis::slot_of;
 use quorate_proto::{CommandSample, SAMPLED_ONE_IN, TRAFFIC_SAMPLES_MAX, Traffic};
@@ -63,8 +64,9 @@ pub(super) fn describe(
     })
 }
 
-/// Extends a sample to the slots of the command that it must follow. A border between the two costs about as much as one
-/// within a command: the command waits, or goes through a coordinator.
+/// Extends a sample to the slots of the command that it must follow. A shard boundary between the two
+/// commands costs about as much as one between the keys of a command: the later command waits, or goes
+/// through a coordinator of cross-shard transactions.
 pub(super) fn after(earlier: Option<CommandSample>, mut sample: CommandSample) -> CommandSample {
     if let Some(earlier) = earlier.filter(|earlier| earlier.database == sample.database) {
         sample.first_slot = sample.first_slot.min(earlier.first_slot);
