@@ -1,5 +1,9 @@
 //! Compares two versions of a [`Sequence`](super::Sequence), for `export --follow`. Pages that both versions share are skipped
 //! unread, so the work grows with the changes and not with the length.
+//!
+//! A sequence is the B+tree that stores a large list or stream. The *link* to a page changes with each write
+//! of that page, so equal links mean equal elements. `quorate export --follow` keeps another server up to
+//! date with the changes.
 
 use std::cmp::Ordering;
 

@@ -1,5 +1,5 @@
-//! Bulk insertion into a sorted set: stores the members one by one, but adds them to the tree in one pass, and writes each
-//! changed page once.
+//! Bulk insertion into a sorted set: stores the members one by one, but adds them to the set's B+tree (its
+//! index by score) in one pass, and writes each changed page once.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher as _;
@@ -15,7 +15,8 @@ use crate::keys::{Keys, Sink, Steps};
 
 /// For fewer members than this, single lookups are faster than a group.
 const GROUP_MIN: usize = 8;
-/// So they are in a smaller set than this, whose rows probably are in the processor's cache.
+/// Single lookups are also faster in a set with fewer members than this, whose rows probably are in the
+/// processor's cache.
 const GROUPED_FROM: u64 = 2048;
 
 /// A sorted set whose tree is incomplete until [`Bulk::finish`].

@@ -1,5 +1,7 @@
 //! A stream as a sequence of pieces that do not depend on how it is stored. Backups, COPY and RESTORE
-//! transfer streams this way.
+//! transfer streams this way. A *row* is a key-value pair in which the stream is stored, and its *name*
+//! begins with its kind (see `mod.rs`). An encoded piece begins with a letter too: mostly that of its row, or
+//! one of the constants here.
 
 use bytes::Bytes;
 use quorate_proto::decode_elements;

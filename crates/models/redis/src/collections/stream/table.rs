@@ -1,5 +1,10 @@
 //! The storage of a stream's rows: inline in the key's value while they are few, and as engine rows from then
 //! on.
+//!
+//! A *row* is a name with a value, such as an entry, a group or a consumer; `mod.rs` lists the kinds. A large
+//! stream also has an `Index`, which keeps scans away from the tombstones of removed rows. It records *gaps*
+//! (ranges of ids that have only tombstones), and *lists* the names of rows such as groups. Entries may
+//! instead be *packed*, many to a row.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,5 +1,9 @@
 //! Changes a leaf of a collection's B+tree, and updates the pages above it: their counts, and the splits and merges that
 //! keep them within their size limits.
+//!
+//! Each page is a row of the storage engine, and has *cells*: entries in a leaf, and otherwise links to
+//! subtrees with their counts. Only the start of a long key is in its cell; the rest, its *tail*, has a row
+//! of its own. A *border* is the separator key between two pages.
 
 use std::borrow::Cow;
 
