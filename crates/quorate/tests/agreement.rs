@@ -1,4 +1,7 @@
-//! Nodes whose settings differ, and settings that have no effect.
+//! Nodes that disagree on a setting, and settings that have no effect.
+//!
+//! One such setting is `--redis-mode`: in the mode `single`, clients number the databases differently. Codes
+//! such as L6 name rules in `docs/internals/rules.md`.
 
 use std::time::{Duration, Instant};
 

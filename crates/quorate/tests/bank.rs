@@ -12,11 +12,12 @@ use rustix::process::Signal;
 use crate::support::{Cluster, ask, bulk, ok, until};
 
 const ACCOUNTS: u64 = 8;
-/// Counts the transfers of the library, which knows of each whether it ran.
+/// Counts the transfers that go through the client library, which always learns whether one has run.
 const TRANSFERS: &str = "{bank}transfers";
 const MOVE: &str = "redis.call('decr', KEYS[1]) redis.call('incr', KEYS[2]) redis.call('incr', KEYS[3])";
 const PUT: &str = "redis.call('set', KEYS[1], ARGV[1])";
 
+/// How a client moves money. The `Auditor` moves none, and checks that the balances add up to 0.
 #[derive(Clone, Copy, PartialEq)]
 enum Teller {
     /// WATCH on a connection of its own, as with any library for Redis.

@@ -15,7 +15,8 @@ const ACCOUNTS: u64 = 16;
 /// A transfer script that declares only one of its two keys.
 const MOVE: &str = "redis.call('decr',KEYS[1])redis.call('incr',ARGV[1])";
 
-/// Gets a node and two accounts. Returns whether the work is done, or `None` if the node has failed.
+/// Moves money, given a node's address and two accounts. Returns whether the transfer has run, or `None` if the
+/// node has failed.
 type Teller = fn(&str, &str, &str) -> Option<bool>;
 
 const TELLERS: [Teller; 3] = [
@@ -27,7 +28,7 @@ const TELLERS: [Teller; 3] = [
     },
     |addr, from, to| say(addr, &format!("EVAL {MOVE} 1 {from} {to}")).map(|_| true),
 ];
-/// Gets a node. Returns all balances, or `None` if the node has failed.
+/// Reads all balances, given a node's address. Returns `None` if the node has failed.
 type Auditor = fn(&str) -> Option<Vec<i64>>;
 const AUDITORS: [Auditor; 2] = [by_mget, by_backup];
 

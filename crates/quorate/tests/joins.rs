@@ -1,4 +1,6 @@
 //! A cluster grows from one node by `--join`, and shrinks, on real sockets and disks.
+//!
+//! Codes such as P7 are in `docs/internals/rules.md`, and those such as X-04 in `docs/internals/scenarios.md`.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Nodes know how many keys they have.
+//! `INFO keyspace`, DBSIZE and CLUSTER COUNTKEYSINSLOT report exact numbers of keys, also after a split and a restart.
 
 use quorate::client::Reply;
 use quorate_model_redis::slot_of;

@@ -1,4 +1,6 @@
-//! Ordered shards on real nodes: operators see and change them, and Redis's commands do not see them.
+//! Shards of the ordered key spaces `raw` and `txn`, on real nodes. They hold ranges of keys instead of
+//! Redis's slots, and are called regions here, as in TiKV. Operators see and change them, and Redis's
+//! commands do not see them.
 
 use quorate::client::Reply;
 use serde_json::{Value, json};

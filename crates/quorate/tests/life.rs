@@ -363,7 +363,7 @@ fn run(clients: usize, rest: Duration, calm: Duration, data_bytes: u64) {
             .output();
         let found: Value = serde_json::from_slice(&look.unwrap().stdout).unwrap();
         let left = found["shards"].as_array().unwrap();
-        // Only tombstones remain (M4).
+        // Only tombstones remain (M4 in docs/internals/rules.md).
         let is_gone = |shard: &Value| shard["state"].is_null() && shard["log"]["entries"] == 0;
         assert!(!left.is_empty() && left.iter().all(is_gone), "{found:#}");
     }

@@ -1,4 +1,5 @@
-//! A cluster merges the shards that its clients' commands cross, and leads them where the clients are.
+//! The cluster adapts to its clients: it merges shards if many commands use keys of several, and moves
+//! leaders to the nodes that the clients are connected to.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Commands on large keys run as background jobs.
+//! Commands on large keys run as jobs on a thread pool, so that they do not hold up the event loop.
 
 use std::io::Write as _;
 use std::net::TcpStream;

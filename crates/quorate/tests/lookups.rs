@@ -1,5 +1,6 @@
-//! B-12 on real nodes: the client library, `ctl` and HTTP find shards and stores, and timestamps rise, while the leader
-//! of the controller is killed.
+//! The client library, `ctl` and HTTP find shards and stores, and timestamps rise, while the controller's leader is
+//! killed. The controller is the Raft group that tracks the cluster's layout and gives out timestamps. This is B-12 of
+//! `docs/internals/scenarios.md`, on real nodes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

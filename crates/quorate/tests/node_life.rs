@@ -1,4 +1,6 @@
 //! How a node starts, stops, and refuses to start.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
-//! K-04 and X-01 on real sockets and disks, without splits: a write that is repeated runs once, through every node and
-//! after every process was killed.
+//! A write that is repeated runs once, through every node and after every process was killed. These are K-04 and X-01
+//! of `docs/internals/scenarios.md`, on real sockets and disks, without splits.
+//!
+//! `ONCE OPEN` opens a session, and `ONCE ID SEQ COMMAND` runs a command as the session's write number `SEQ`. `ACK N`
+//! lets the shard forget the replies to writes before `N`.
 
 use quorate::client::Reply;
 

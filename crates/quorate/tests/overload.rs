@@ -5,6 +5,7 @@ use crate::support::control::ctl;
 use crate::support::http::http;
 use crate::support::{Cluster, metric, page, until};
 
+/// The number of large SETs in the backlog. Each is followed by an INCR.
 const WRITES: usize = 280;
 
 /// A script that only `SCRIPT KILL` ends keeps the backlog waiting for as long as the test needs. All keys are in slot 0.

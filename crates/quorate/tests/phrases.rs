@@ -1,4 +1,5 @@
-//! A node's errors keep the phrases on which released clients and tools act.
+//! Released clients and tools recognize some errors by their text, so a node's errors must keep these
+//! phrases.
 
 use quorate_api::error_replies::{not_applied, not_read, unknown};
 use quorate_proto::UnknownReason;

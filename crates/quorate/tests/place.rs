@@ -1,4 +1,5 @@
-//! Groups and configs, by `ctl` and by HTTP, on real sockets and disks.
+//! The placement of shards, by `ctl` and by HTTP, on real sockets and disks. A *group* is a set of stores
+//! that shards are assigned to, not a Raft group. A *config* is a numbered version of that assignment.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,6 @@
-//! On a quiet cluster no command waits for a tick. The simulator shows that for the store and the sessions, with every command.
-//! This test is for the reactor, which must not go to sleep with work left, and for the commands that it answers itself.
+//! On an idle cluster no command waits for the next timer tick to make progress. The simulator shows that for the store
+//! and the sessions, with every command. This test is for the real event loop (the reactor), which must not go to sleep
+//! with work left, and for the commands that it answers itself.
 //!
 //! Ticks are a second long here. Hundreds of commands that each wait for one would outlast the patience of any test.
 

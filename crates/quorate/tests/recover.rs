@@ -1,5 +1,5 @@
-//! X-15 on real nodes: a majority is lost for ever, and the cluster goes on with what is left, by `ctl recover` and by
-//! `debug recover`.
+//! A majority is lost for ever, and the cluster goes on with what is left, by `ctl recover` and by `debug recover`.
+//! This is X-15 of `docs/internals/scenarios.md`, on real nodes.
 
 use std::time::{Duration, Instant};
 

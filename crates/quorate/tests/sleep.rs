@@ -1,4 +1,4 @@
-//! Idle shards hibernate: they stop their Raft heartbeats (rules Z).
+//! Idle shards hibernate: they stop their Raft heartbeats (section Z of `docs/internals/rules.md`).
 
 use crate::support::{Cluster, SHARDS, ask, bulk, metric, ok, until};
 

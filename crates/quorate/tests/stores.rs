@@ -87,7 +87,7 @@ fn a_store_is_labelled_drained_and_removed_and_its_id_is_gone() {
     refused(&cluster, "undrain 2", "gone for good");
     refused(&cluster, "replica add 1 2", "store 2 was removed");
 
-    // P7: a removed store may not come back.
+    // A removed store may not come back (P7 in docs/internals/rules.md).
     cluster.nodes[1].kill();
     cluster.nodes[1].start();
     assert_eq!(cluster.nodes[1].wait_exit(PATIENCE).code(), Some(1));

@@ -1,4 +1,5 @@
-//! A database with a dedicated shard: clients, backups and exports work as with any other.
+//! A Redis database that `ctl database N --own-shard` has moved out of the shard of slot 0, into a dedicated shard.
+//! Clients, backups and exports work with it as with any other database.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -9,6 +10,7 @@ use super::{done, everything, insist, is_forgotten, items, open_session, patient
 use crate::support::control::ctl;
 use crate::support::{Cluster, LONG_TIMEOUTS, ask, bulk, ok, until};
 
+/// Gives the database a dedicated shard. Returns the row that `ctl` then prints for it.
 fn set_apart(cluster: &Cluster, database: u8) -> Value {
     let mut rows = Value::Null;
     until("the database has its shard", || {

@@ -1,4 +1,5 @@
-//! Restores from an archive to a time.
+//! Point-in-time restores (`restore --at`) from an archive, the continuous backup that `quorate archive`
+//! writes.
 
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -9,6 +10,7 @@ use quorate::client::Reply;
 use super::{assert_refused, done, everything, patient, say, start, tool};
 use crate::support::{Cluster, ask, bulk, ok, quorate, until};
 
+/// A running `quorate archive`. It is killed when it is dropped.
 pub(super) struct Archiver(pub(super) Child);
 
 impl Drop for Archiver {

@@ -1,4 +1,5 @@
-//! How an archiver follows real nodes: through its own absence and theirs, and with which rights.
+//! The archiver (`quorate archive`) copies the nodes' Raft logs into a continuous backup. These tests cover
+//! what happens while it or a node is away, and which permissions it needs.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -16,7 +17,8 @@ fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64
 }
 
-/// Waits until the archive has the present, and returns its ranges of times.
+/// Waits until the archive reaches the present. Returns the ranges of time that it can restore, in
+/// milliseconds. More than one range means that the archive has a hole.
 pub(crate) fn times_once_current(cluster: &Cluster, path: &Path) -> Vec<(u64, u64)> {
     let (now_ms, mut times) = (now_ms(), Vec::new());
     until("the archive has the present", || {

@@ -1,4 +1,5 @@
-//! Whatever a cluster holds comes back from its backups and archives, also at the size limits and beyond them (B4).
+//! Whatever a cluster holds comes back from its backups and archives, also at the size limits and beyond them (B4
+//! in `docs/internals/rules.md`).
 
 use std::path::Path;
 use std::process::Stdio;

@@ -1,4 +1,8 @@
-//! Backup and restore on real processes.
+//! Backup and restore on real processes. This file has the basic cases and the shared helpers.
+//!
+//! Other modules cover restores of a part (`partial`, `key_space`), special data (`ordered`, `users`,
+//! `limits`), changing shards (`merges`, `apart`), and the continuous archive (`following`, `at_a_time`,
+//! `right_or_refused`).
 
 mod apart;
 mod at_a_time;
@@ -44,6 +48,7 @@ fn tool(cluster: &Cluster, words: &str, file: impl AsRef<Path>) -> Command {
     command
 }
 
+/// Runs the command with `input` on its standard input.
 fn fed(mut command: Command, input: &[u8]) -> Output {
     let mut child = command.spawn().unwrap();
     // It may refuse before it has read everything.
@@ -51,6 +56,7 @@ fn fed(mut command: Command, input: &[u8]) -> Output {
     child.wait_with_output().unwrap()
 }
 
+/// The JSON that a command has printed. The command must have succeeded.
 #[track_caller]
 fn report(output: Output) -> Value {
     assert!(
@@ -61,6 +67,7 @@ fn report(output: Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
+/// Runs `quorate WORDS FILE --json`, which must succeed, and returns its report.
 #[track_caller]
 fn done(cluster: &Cluster, words: &str, file: &Path) -> Value {
     report(tool(cluster, words, file).output().unwrap())

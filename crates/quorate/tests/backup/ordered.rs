@@ -1,4 +1,5 @@
-//! Backups hold the ordered key spaces.
+//! Backups include the ordered key spaces, which are separate from Redis's keys: `raw`, and `txn` with TiKV's
+//! Percolator transactions. The tests use them through the commands `RAW` and `TXN`.
 
 use std::fs;
 use std::io::Read as _;
@@ -22,7 +23,8 @@ pub(super) fn now(client: &mut Client) -> i64 {
     number(client, "TXN TIMESTAMP")
 }
 
-/// Prewrites keys with locks that have expired, and commits the first few.
+/// Leaves a transaction unfinished: prewrites `keys` with locks that expire at once, and commits the first
+/// `committed` of them. The first key is the primary.
 pub(super) fn write(client: &mut Client, keys: &[&str], value: &str, committed: usize) {
     let start = now(client);
     for key in keys {

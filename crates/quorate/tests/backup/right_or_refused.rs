@@ -1,4 +1,5 @@
-//! What an archiver's stops, flags and clock mean for a restore, and backups in a bucket.
+//! A restore is either right or refused, although the archiver (`quorate archive`, the continuous backup) was
+//! stopped, had other flags or had a wrong clock. Also tests backups in an object store's bucket.
 
 #[path = "../../../archive/src/tests/mock.rs"]
 #[allow(dead_code, reason = "the archive's own tests use the rest")]

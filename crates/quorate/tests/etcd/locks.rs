@@ -1,4 +1,5 @@
-//! Locks whose calls end early, and are repeated.
+//! etcd's lock service, when a client hangs up during its `Lock` call and then calls again. Each contender
+//! for the lock has a key `lock/LEASE`; to *withdraw* a contender is to delete that key.
 
 use rustix::process::Signal;
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! Security on real processes: TLS, passwords, users, and authentication between nodes.
+//! Security on real processes: TLS, passwords, users, and authentication between nodes. A *locked* node is a
+//! secured one; these tests are not about locks on keys.
 
 mod foreign;
 mod fuzz;

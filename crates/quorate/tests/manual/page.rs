@@ -1,6 +1,6 @@
-//! Finds the commands in a page.
+//! Parses a Markdown page of the manual into the steps that its test runs. `mod.rs` describes the notation.
 
-/// Something to do.
+/// A command to run, or a file to write.
 #[derive(Debug)]
 pub(crate) struct Step {
     /// Where it begins in the page, from 1.
@@ -14,10 +14,15 @@ pub(crate) struct Step {
 
 #[derive(Debug)]
 pub(crate) enum Kind {
+    /// A command whose output must match the first time.
     Once,
+    /// A command that is repeated until its output matches.
     Repeated,
+    /// A command that ends with `&`.
     Background,
+    /// A command in an HTML comment, which readers do not see.
     Hidden,
+    /// A file to write, with its name.
     File(String),
 }
 

@@ -6,14 +6,16 @@ use super::redis::Redis;
 use super::run;
 use crate::support::{Cluster, ask, until};
 
-/// More than a page of a backup, and a part of an import.
+/// More fields than fit into one page of a backup, or into one part of an import.
 const FIELDS: u64 = 1500;
 
+/// The argument `FIELDS …` that names every `step`th field.
 fn names(step: usize) -> String {
     let all = Vec::from_iter((0..FIELDS).step_by(step).map(|field| field.to_string()));
     format!("FIELDS {} {}", all.len(), all.join(" "))
 }
 
+/// The length, the expiry time and the fields' expiry times of each hash, for comparison.
 fn described(client: &mut Client) -> Vec<Reply> {
     let lines = ["large", "small", "brief"].map(|key| {
         [

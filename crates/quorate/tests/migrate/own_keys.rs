@@ -1,4 +1,6 @@
-//! Restores and exports hand out neither the tools' own keys nor the deadlines that a following import withholds.
+//! Restores and exports leave out the keys in which `import` and `export` keep their own state. They also give the true
+//! expiry times (deadlines) of keys that an unfinished `import --follow` has written. That import *withholds* a
+//! deadline: it stores one far in the future, so that the key does not expire before it does at the source.
 
 use std::fs::File;
 
@@ -9,7 +11,7 @@ use super::{command, finish, run};
 use crate::support::{Cluster, ask, until};
 
 const DEADLINE_MS: i64 = 4_102_444_800_123;
-/// How a following import stores that deadline.
+/// How `import --follow` stores that deadline.
 const WITHHELD_MS: i64 = DEADLINE_MS + (1 << 45);
 
 /// Writes a key and a field with the withheld deadline, a key that has expired at its source, and the tools' keys.

@@ -1,4 +1,5 @@
-//! `import --follow`. The long check with random kills is `scripts/import-follow-check`.
+//! `import --follow`, which replicates a running Redis into the cluster until SIGTERM tells it to cut over. The
+//! long check with random kills is `scripts/import-follow-check`.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -16,6 +17,7 @@ use super::{command, run};
 use crate::queues::{Line, await_blocked};
 use crate::support::{Cluster, ask, bulk, until};
 
+/// A running `import --follow`, not a Raft follower. It is killed when it is dropped.
 pub(super) struct Follower {
     child: Child,
     log: tempfile::NamedTempFile,

@@ -1,4 +1,5 @@
-//! `export --follow` into another cluster or Redis. `scripts/export-follow-check` has the random runs.
+//! `export --follow`, which keeps copying a cluster's changes into a standby: another cluster, or Redis.
+//! `scripts/export-follow-check` has the random runs.
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};

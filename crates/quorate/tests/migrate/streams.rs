@@ -1,4 +1,4 @@
-//! Streams, with their groups.
+//! Streams and their consumer groups survive an export and an import.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! `import --follow` of commands whose replay is not exact.
+//! `import --follow` replays the commands of a running Redis, and some may have another result here than there. It
+//! compares the keys of those commands with the source at the cutover, when SIGTERM ends the import.
 //!
 //! The servers have no modules. `DEBUG REPLICATE` makes them send what a module would, without running it.
 

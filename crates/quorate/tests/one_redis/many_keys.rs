@@ -1,4 +1,7 @@
 //! Transactions and scripts on many keys of all shards succeed, in few passes.
+//!
+//! A coordinator runs them in batches. A *pass* runs a batch on the data fetched so far, and is repeated if
+//! it finds that some is missing.
 
 use std::process::Command;
 use std::time::Duration;

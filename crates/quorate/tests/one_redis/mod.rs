@@ -1,4 +1,6 @@
-//! Database 0 on real nodes behaves like a single Redis. The keys `a` to `d` are in four different shards.
+//! Database 0 behaves like a single Redis although it is sharded: transactions, scripts and blocking commands
+//! may use keys of any slots. The tests run real nodes, on which the keys `a` to `d` are in four different
+//! shards.
 
 mod limits;
 mod many_keys;
@@ -12,6 +14,7 @@ use crate::support::{Cluster, until};
 
 const PATIENT: &[&str] = &["--request-timeout-ms", "60000"];
 
+/// Connects, and waits until the cluster can run commands over several shards.
 fn open(cluster: &Cluster, node: usize) -> Line {
     let mut line = Line::open(cluster, node, 0);
     until("there is a coordinator", || {

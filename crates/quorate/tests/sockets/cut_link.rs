@@ -5,7 +5,8 @@ use quorate::client::{Client, Reply};
 use super::net::{Net, until_answered};
 use crate::support::{TIMEOUT, ask, bulk, metric, ok, until};
 
-/// The cut is silent and in one direction. The second node has three workers, which have no worker links on a circuit.
+/// The cut is silent and in one direction. The second node has three workers (event loops), which cannot have
+/// connections of their own to a peer while the link is relayed.
 #[test]
 fn every_node_serves_while_one_link_is_cut() {
     let net = Net::start_with("cut_link", 3, 3, &[]);

@@ -1,4 +1,5 @@
-//! The rows K and T of docs/internals/scenarios.md: rounds of clients at work while the network and the nodes fail.
+//! The common driver of the scenarios K and T in docs/internals/scenarios.md, each of which is called a *row*: rounds
+//! of clients at work while the network and the nodes fail.
 //!
 //! The clients use the client library, which repeats a write under its session until it has an answer. So every append
 //! runs exactly once, and no command returns an error within its deadline.

@@ -1,4 +1,4 @@
-//! Row X-17: very many commands are under way while their shards move and split.
+//! Scenario X-17 of docs/internals/scenarios.md: very many commands are under way while their shards move and split.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! The rows K of docs/internals/scenarios.md: a replicated key-value store with clients that append and read.
+//! The scenarios K of docs/internals/scenarios.md, from MIT 6.5840: a replicated key-value store with clients that
+//! append and read. Each scenario is called a *row*.
 
 use std::sync::mpsc;
 use std::thread;
@@ -27,6 +28,7 @@ macro_rules! generic_rows {
 }
 pub(crate) use generic_rows;
 
+/// The network is partitioned anew at intervals in this range, in milliseconds.
 const K_PARTITION: Option<(u64, u64)> = Some((1_000, 1_200));
 
 generic_rows! {

@@ -1,4 +1,5 @@
-//! A cluster with a proxy on every link.
+//! A test fixture: a cluster of real processes with a proxy on every link, which injects faults. A *row* is a scenario
+//! of docs/internals/scenarios.md, except for the type `Row`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,16 +11,17 @@ use crate::support::{Cluster, TIMEOUT, ask};
 
 /// The longest time that any recovery may take.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// The delays and losses of NET-01.
+/// The unreliable network of scenario NET-01, between nodes. Losses are in ten thousandths.
 pub(crate) const BETWEEN_NODES: LinkFaults = LinkFaults {
     delay_ms_max: 26,
     loss: 50,
 };
+/// The same between clients and nodes.
 pub(crate) const BEFORE_NODES: LinkFaults = LinkFaults {
     delay_ms_max: 26,
     loss: 1_000,
 };
-/// The log's limit in the course, which is replaced by the least that a node keeps.
+/// The limit of a shard's log, in bytes. It is the least that a node keeps, and replaces the limit of MIT 6.5840.
 pub(crate) const M: u64 = 64 << 10;
 
 /// Whether `ctl` failed because the cluster did not serve just then. It names the outcome in words, without the code of

@@ -1,4 +1,5 @@
-//! The rows T of docs/internals/scenarios.md: stores with shards that move and split.
+//! The scenarios T of docs/internals/scenarios.md, from TinyKV: stores with shards that move and split. Each scenario
+//! is called a *row*.
 
 use std::time::{Duration, Instant};
 

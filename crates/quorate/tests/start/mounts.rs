@@ -10,6 +10,7 @@ use crate::support::{Cluster, ask, bulk, ok, quorate, run_to_end, until};
 
 const REFUSAL: Duration = Duration::from_secs(30);
 
+/// The file beside the data directory by which a node remembers that the directory held a store.
 fn memory(cluster: &Cluster) -> PathBuf {
     cluster.dir.path().join(".node-1.quorate")
 }
