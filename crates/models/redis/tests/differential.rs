@@ -302,7 +302,7 @@ fn random_commands_answer_as_the_model_does() {
         for step in 0..300 {
             now += rng.below(4);
             if rng.below(10) == 0 {
-                // T3: answers and content do not depend on when a sweep comes.
+                // Answers and content do not depend on when a sweep comes (T3 in docs/internals/rules.md).
                 let due = due(&view, SPACE, now, None, 1 + rng.below(3) as usize)
                     .unwrap()
                     .entries;

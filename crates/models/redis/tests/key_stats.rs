@@ -1,4 +1,5 @@
-//! The key statistics agree with a full scan, although they read no keys.
+//! The key counts that a shard keeps up to date as it applies entries agree with a full scan, although
+//! looking them up reads no keys.
 
 use std::ops::Range;
 

@@ -1,4 +1,5 @@
-//! Large collections with many elements in a row, against those with a row for each, and while they are converted.
+//! Large collections in the packed encoding, which stores many elements in one row of the engine. They are compared
+//! with the encoding that has a row for each element, also while they are converted.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use quorate_random::Rng;
 use quorate_storage::engine::{Engine, EngineError, ModelDisk, ModelEngine, View};
 
 const SPACE: Space = Space(0);
-/// Kind, space, slot and generation.
+/// The length of the prefix of an element's row: its kind, space, slot and generation.
 const PREFIX_BYTES: usize = 15;
 
 struct Shard {

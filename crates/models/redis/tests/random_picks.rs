@@ -1,5 +1,5 @@
-//! Random commands reach all their candidates about equally often, in each encoding. The test of all routes checks that each
-//! command gets a seed of its own.
+//! Commands that pick at random, such as SPOP, reach all their candidates about equally often, in each encoding. That
+//! each command gets a seed of its own is tested elsewhere.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::key_sampler::{KeySampler, Page, Sampling};

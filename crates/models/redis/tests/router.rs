@@ -1,4 +1,5 @@
-//! Where the router sends each kind of request, and that a request stays the same write on every route.
+//! Where the router sends each kind of request: to one shard, or to a coordinator, which runs commands over several
+//! shards. A retried request must count as the same write on every route.
 
 use bytes::Bytes;
 use quorate_model_redis::request::router::{CrossSlot, address, address_for_cluster_client, route};

@@ -1,5 +1,5 @@
-//! The session table behind exactly-once writes (rules S): a repeated write does not run again, a forgotten one is
-//! refused, and the size totals are exact.
+//! The session table behind exactly-once writes: a repeated write does not run again, a forgotten one is refused,
+//! and the size totals are exact. Codes such as S5 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis::sessions::{
     FUTURE_MS_MAX, Standing, count, drop_answers, expire, fingerprint, oldest, oversized, put_totals, record,

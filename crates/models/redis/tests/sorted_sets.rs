@@ -1,4 +1,5 @@
-//! Large sorted sets against a model: with a tree, without one, and while they are converted.
+//! Large sorted sets are compared with a reference model: in the encoding that indexes them by a tree, in the older
+//! one without it, and while they are converted.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use quorate_random::Rng;
 use quorate_storage::engine::{Engine, EngineError, ModelDisk, ModelEngine, Pair, View, WriteBatch};
 
 const SPACE: Space = Space(0);
-/// Kind, space, slot and generation.
+/// The length of the prefix of an element's row: its kind, space, slot and generation.
 const PREFIX_BYTES: usize = 15;
 const TREE: u8 = 254;
 const OLD_ORDER: u8 = 255;

@@ -1,4 +1,5 @@
-//! A database is copied for a dedicated shard while random commands change it.
+//! A Redis database moves from the shard of slot 0 to a dedicated shard. Its rows are first copied in steps,
+//! while random commands go on changing it. The copy must end up equal to the original.
 
 use bytes::Bytes;
 use quorate_model_redis::dedicated::staging::{self, Mirror};
@@ -12,6 +13,7 @@ use quorate_storage::engine::{Pair, View, WriteBatch};
 use crate::model::{MapView, Rng, SPACE};
 use crate::redis::line;
 
+/// The number of the database that moves.
 const MOVED: u8 = 1;
 
 /// A shard of slot 0, which applies entries as a replica does.

@@ -1,5 +1,6 @@
-//! Expiry (rules T): deadlines, the shard's replicated time compared with the wall clock, and the removal of expired
-//! keys.
+//! Expiry (section T of `docs/internals/rules.md`): expiry times (*deadlines*), the shard's replicated time compared
+//! with the wall clock, and the removal of expired keys (*sweeps*). A *stamp* is the time that a leader writes into a
+//! log entry.
 
 use bytes::Bytes;
 use quorate_model_redis::{EntryTime, Read, ReadTime, Space, data_key, due, expiry_key, resolve};

@@ -1,4 +1,5 @@
-//! Snapshots carry a shard's pairs from one space to another.
+//! The export and import of a shard's key-value pairs, as a Raft snapshot carries them. A *space* is the
+//! prefix of a shard's rows in the engine, and differs between the sender and the receiver.
 
 use bytes::Bytes;
 use quorate_model_redis::{Exported, Generations, Space, Txn, apply, data_range, digest, export, import_key};
@@ -7,7 +8,7 @@ use quorate_storage::engine::Pair;
 
 use crate::model::{MapView, SPACE, set_with};
 
-/// Some keys with and without deadlines, and another shard's on both sides.
+/// Some keys with and without expiry times, in `SPACE` and in the spaces before and after it.
 fn filled() -> MapView {
     let mut view = MapView::default();
     let keys = ["", "a", "b", "foo", "{foo}1", "{foo}2", "long key with spaces"];

@@ -1,4 +1,5 @@
-//! A transaction sees its own writes, whatever order reads and writes come in.
+//! Tests `Txn`, the buffer of changes over a view of the engine into which entries are applied; it is not
+//! Redis's MULTI. It sees its own writes, whatever order reads and writes come in.
 
 use std::collections::BTreeMap;
 

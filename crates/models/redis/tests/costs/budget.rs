@@ -1,4 +1,5 @@
-//! The work budget of the event loop counts each element, also where many elements are packed into one row.
+//! The event loop runs a command only within a budget of rows. Each element counts against that budget, also
+//! where many are packed into one row. `passes_budget` is true if a command exceeds it.
 
 use super::shard::Shard;
 

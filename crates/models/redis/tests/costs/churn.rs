@@ -6,7 +6,8 @@ use quorate_random::Rng;
 
 use super::shard::Shard;
 
-/// Runs the same commands on a shard that keeps the old forms and on one that is converted step by step, from the middle on.
+/// Runs the same commands on two shards, and compares the replies. One keeps the old encodings; the other converts the
+/// key `k` step by step, from half of the turns on.
 fn compare(turns: u64, mut line: impl FnMut(&mut Rng, u64) -> String) -> Shard {
     let (mut old, mut new, mut rng) = (Shard::of_old_forms(0), Shard::of_old_forms(0), Rng::new(1));
     for turn in 0..turns {
@@ -20,6 +21,7 @@ fn compare(turns: u64, mut line: impl FnMut(&mut Rng, u64) -> String) -> Shard {
     new
 }
 
+/// A gap is a range of a stream's rows that is recorded as having only tombstones.
 #[test]
 fn no_entry_is_lost_in_a_gap() {
     let mut shard = compare(1000, |rng, turn| {

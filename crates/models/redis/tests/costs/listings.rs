@@ -9,7 +9,8 @@ use quorate_storage::engine::{Engine as _, LsmEngine, WriteBatch};
 use super::shard::Shard;
 use crate::redis::line;
 
-/// Here it is a node's engine that has to avoid them, so that is what counts.
+/// Skipping these tombstones is up to the real storage engine, so this test uses it and reads its counter. Only the
+/// first round of requests may step over them all.
 #[test]
 fn deleted_keys_and_deadlines_are_passed_once() {
     for (database, deleted) in [(0, 1000), (0, 10_000), (1, 1000), (1, 10_000)] {

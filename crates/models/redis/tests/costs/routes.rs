@@ -1,4 +1,5 @@
-//! Translates a command into the operations and queries that a node would send, and runs them on a shard.
+//! For the tests of cost: translates a command into the operations and queries that a node would send, and
+//! runs them on a shard that counts the rows they touch.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::key_sampler::{KeySampler, Page, Sampling};

@@ -1,4 +1,5 @@
-//! Each batch of garbage collection costs the same, however many tombstones the earlier batches have left.
+//! Each batch of garbage collection (a *sweep*) touches the same number of rows, however many tombstones the
+//! earlier batches have left. In the commands for `fill`, `#` stands for a running number.
 
 use quorate_proto::Token;
 

@@ -1,5 +1,7 @@
 //! The work of a cross-shard transaction is linear in the keys that it uses: ten times the keys take the same passes, and
 //! about ten times the rows. With `--nocapture` the counts are printed.
+//!
+//! A *pass* runs the transaction on the rows that its coordinator has fetched so far, and is repeated if it misses one.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::spec::Find;

@@ -1,4 +1,4 @@
-//! Long documents, limits, and damaged input.
+//! JSON documents: long ones, which are stored in chunks, the limits, and damaged input.
 
 use quorate_random::Rng;
 

@@ -1,4 +1,5 @@
-//! JSON documents and Bloom filters.
+//! JSON documents and Bloom filters, the types that Redis has in modules. This file has the shared helpers,
+//! and checks the replies against `transcript.txt`. `Ours` runs this crate's commands on a map in memory.
 
 mod bloom;
 mod formats;

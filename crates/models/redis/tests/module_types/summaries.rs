@@ -1,4 +1,5 @@
-//! The summaries of a document's chunks change no reply, and no row before cluster version 19.
+//! A long JSON document is stored in chunks. Each chunk's *summary* records nesting depth and commas, so that a path
+//! search can skip the chunk. Summaries change no reply, and no stored row before cluster version 19.
 
 use std::collections::BTreeMap;
 
