@@ -1,4 +1,5 @@
-//! Runs a write or a read as a store's job does, and measures it.
+//! Runs a write or a read as a store's background job does, and measures its memory. The peak must stay within a few
+//! *budgets* (the bytes that one call may use), and close to what the job has *claimed* from its node.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

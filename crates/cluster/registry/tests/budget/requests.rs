@@ -1,4 +1,5 @@
-//! Makes requests from the syntax of a command, with arguments that are likely to reach far into a subject.
+//! Generates random requests from a command's syntax, for the tests of memory use. The arguments are chosen
+//! to touch much of a *subject*, the large value that the command runs on.
 
 use bytes::Bytes;
 use quorate_model_redis::commands::Spec;

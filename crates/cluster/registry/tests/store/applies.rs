@@ -1,4 +1,6 @@
-//! Which entries the reactor applies itself, and what bounds those that wait (rules A).
+//! Which committed entries the event loop applies itself and which it leaves to a job on a thread pool, and
+//! what bounds those that wait (section A of `docs/internals/rules.md`). A *cold* entry needs rows that are
+//! not in memory.
 
 use quorate_model_common::Budgeted;
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Manage, Op, Outcome, Query, UnknownReason};
@@ -10,6 +12,7 @@ use super::cluster::{Cluster, SHARD, cluster_of, put};
 
 const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
 
+/// Three stores, and the indexes of the leader and of a follower.
 fn begin() -> (Cluster, usize, usize) {
     let mut cluster = cluster_of(CLUSTER_VERSION_MAX);
     let leader = cluster.wait_leader();

@@ -1,4 +1,5 @@
-//! What an archiver reads of a shard (Y5), and the log that is kept for it (Y6).
+//! What an archiver, which takes a continuous backup, reads of a shard (Y5), and the log that is kept for it
+//! (Y6). It reads a *base*, the shard's whole state, and then the log entries that follow.
 //!
 //! Codes such as Y5 name rules in `docs/internals/rules.md`.
 

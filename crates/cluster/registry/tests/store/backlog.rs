@@ -1,4 +1,6 @@
-//! T8: sweeps keep up with any rate of writes, and a burst of garbage holds up nobody for long.
+//! Sweeps keep up with any rate of writes, and a burst of garbage holds up nobody for long (T8 in
+//! `docs/internals/rules.md`). A *sweep* is a log entry that removes expired keys or the rows of deleted
+//! collections.
 //!
 //! The log finishes its writes only once per tick, so the leader gets through one cycle of sweeps per tick. Only the
 //! cycles' quota can then keep the backlog bounded.

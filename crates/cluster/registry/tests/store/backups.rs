@@ -1,4 +1,5 @@
-//! Views for backups (B1), and what a restore writes (B2).
+//! The snapshots of a shard (*views*) that a backup reads, and what a restore writes (B1 and B2 in
+//! `docs/internals/rules.md`).
 
 use bytes::Bytes;
 use quorate_model_redis::{backup, sessions};
@@ -15,7 +16,7 @@ use quorate_store::{
 
 use crate::cluster::{Cluster, SHARD, put};
 
-/// Three nodes, and the places of the leader and of another one.
+/// Three nodes, and the indexes of the leader and of a follower.
 fn three() -> (Cluster, usize, usize) {
     let options = StoreOptions {
         low_space_bytes: 0,
@@ -31,6 +32,7 @@ fn query(step: BackupStep) -> ForwardBody {
     ForwardBody::Read(Query::Backup(BackupQuery { slot: 0, step }))
 }
 
+/// Opens a view at node `to`, on behalf of node `from`. Returns its id and its moment.
 fn open(cluster: &mut Cluster, from: usize, to: usize) -> (i64, Moment) {
     let Outcome::Done(Answer::Reply(reply)) = cluster.forward(from, to, query(BackupStep::Open), |_| {})
     else {

@@ -1,4 +1,5 @@
-//! Key expiry and shard time while a wall clock is briefly wrong (rules T).
+//! Key expiry while a wall clock is briefly wrong (section T of `docs/internals/rules.md`). A shard's time is the
+//! newest wall-clock time that it has applied from its log, and never goes back.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Expiry, ForwardBody, Op, Outcome, Query, Session, SetCondition, SetExpiry};
@@ -7,6 +8,7 @@ use quorate_store::StoreOptions;
 
 use crate::cluster::{Cluster, put};
 
+/// A second, in ticks.
 const SECOND: usize = 20;
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -27,7 +29,7 @@ fn get(key: &str) -> ForwardBody {
     })
 }
 
-/// Three stores. Returns the places of the leader and of another store.
+/// Three stores. Returns the indexes of the leader and of a follower.
 fn started() -> (Cluster, [usize; 2]) {
     let options = StoreOptions {
         low_space_bytes: 0,

@@ -1,4 +1,5 @@
-//! WATCH on keys that are being converted to a new encoding (V1).
+//! Converting a key to a newer storage encoding rewrites its rows, but must not count as a change for WATCH.
+//! A real write just before or after it must (V1 in `docs/internals/rules.md`).
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
@@ -13,7 +14,7 @@ scenes! {
     a_write_just_behind_a_conversion_breaks_a_watch
 }
 
-/// Gives `a` what a command makes in the old forms.
+/// Stores under the key `a` the value that the command `line` creates, in the old encoding.
 fn put_old(scene: &mut Scene, line: &str) {
     let run = Run {
         commands: vec![line.split(' ').map(|word| word.to_owned().into()).collect()],

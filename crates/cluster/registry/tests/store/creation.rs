@@ -1,4 +1,4 @@
-//! Scenario PS-09: which messages may create a replica.
+//! Which Raft messages make a store create a replica that it does not have (PS-09 in `docs/internals/scenarios.md`).
 
 use quorate_proto::{PeerMessage, RaftEnvelope};
 use quorate_raft::{Index, Message, MessageBody, ReadContext, ReplicaId, Snapshot, SnapshotMeta, Term};

@@ -1,10 +1,12 @@
-//! A log that stores a large write counts as making progress for as long as a slow disk would need (O5).
+//! Requests time out only when nothing makes progress (O5 in `docs/internals/rules.md`). A log that stores a large
+//! write counts as making progress for as long as a slow disk would need.
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, Outcome, UnknownReason};
 use quorate_store::{ClientOutcome, StoreOptions};
 
 use crate::cluster::{Cluster, put};
 
+/// A second, in ticks.
 const SECOND: usize = 20;
 const LATE: Outcome = Outcome::Unknown(UnknownReason::Timeout);
 

@@ -1,4 +1,5 @@
-//! Followers apply in batches, and that delays nothing (rule A16). No time passes in these scenes unless they tick.
+//! Followers defer committed entries to apply them in batches, and that delays no request (A16 in
+//! `docs/internals/rules.md`). No time passes in these tests unless they tick.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,8 @@
-//! Plain SETs that are answered while their entries wait for the disk, and the reads that follow them (A12).
+//! A leader may answer a plain SET once it is committed, before it is applied. Later reads must still see it
+//! (A12 in `docs/internals/rules.md`).
+//!
+//! To hold up the applying, the tests make a write *cold*: it needs rows from the disk, and so waits for a
+//! background job.
 
 use quorate_proto::{Answer, ForwardBody, KeyEvents, Op, Query, ScanPosition, Session, UnknownReason};
 use quorate_redis_shard::RedisInput;

@@ -1,4 +1,5 @@
-//! Scenario PS-09: requests with another epoch than the shard's.
+//! Requests that carry another epoch than their shard's (PS-09 in `docs/internals/scenarios.md`). An epoch has two
+//! counters: a membership change raises `conf_ver`, and a split or a merge raises `version`.
 
 use bytes::Bytes;
 use quorate_proto::{Answer, ForwardBody, Manage, Outcome, Query, SplitIds};
@@ -44,7 +45,7 @@ fn manage_requests() -> Vec<Manage> {
     all
 }
 
-/// Three nodes, and the places of the leader and of another one.
+/// Three nodes, and the indexes of the leader and of a follower.
 fn three() -> (Cluster, usize, usize) {
     let options = StoreOptions {
         low_space_bytes: 0,

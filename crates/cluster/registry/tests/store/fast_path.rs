@@ -1,5 +1,8 @@
-//! The fast path is refused whenever a request would have to wait, for example for a lock. Writes that share an entry
-//! end as if each had its own.
+//! The fast path (`Store::read` and `Store::write`) serves a command at a local leader without queueing it as a
+//! request. It is refused whenever the command would have to wait, for example for a lock. Writes that share a log
+//! entry end as if each had its own.
+//!
+//! Codes such as R8 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis as kv;
 use quorate_proto::{Answer, ForwardBody, Op, PeerMessage, Query, Reply, Run, Session, UnknownReason};
@@ -31,8 +34,10 @@ scenes! {
     a_stuck_request_fails_those_that_wait_for_it_in_time
 }
 
+/// The id of the client's connection.
 const STREAM: u64 = 7;
 
+/// Returns whether the fast path has taken the write.
 fn set(scene: &mut Scene, key: &str, value: &str) -> bool {
     let (times, slot) = (scene.cluster.times, kv::slot_of(key.as_bytes()));
     let id = RequestId(scene.store().under_way() as u64);

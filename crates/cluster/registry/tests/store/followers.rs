@@ -1,4 +1,4 @@
-//! Reads from followers (rules R4 to R7).
+//! Reads from followers (R4 to R7 in `docs/internals/rules.md`).
 
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ExpireCondition, Expiry, ForwardBody, Op, Query};
 use quorate_store::{ClientOutcome, ReadFrom};
@@ -8,7 +8,8 @@ use super::scene::READ_WAIT_TICKS;
 
 const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
 
-/// The tests of what random faults rarely show, in turn. The error is the claim of the test.
+/// For mutation testing: runs one of two tests, chosen by the seed, of cases that random faults rarely reach.
+/// The error says what the failed test claims.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(seed: u64) -> Result<(), String> {
     let (claim, test): (_, fn()) = match seed % 2 {

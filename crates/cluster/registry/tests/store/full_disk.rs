@@ -1,4 +1,5 @@
-//! H1: a full disk takes the scripts that add no data, and refuses the others whole.
+//! A leader with a full disk runs the scripts that add no data, and refuses the others whole (H1 in
+//! `docs/internals/rules.md`).
 
 use quorate_proto::{Answer, ForwardBody};
 use quorate_redis_shard::{RedisStore as _, Round};

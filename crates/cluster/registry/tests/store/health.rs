@@ -1,4 +1,5 @@
-//! Which replicas count as current, and whether a node may stop.
+//! Which followers a leader reports as caught up, behind or missing, and whether a node may stop without
+//! costing a shard its majority.
 
 use std::collections::BTreeMap;
 

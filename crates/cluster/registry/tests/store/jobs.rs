@@ -1,4 +1,5 @@
-//! Reads that run as background jobs, and events between a read's snapshot and the end of its job (rules J).
+//! Reads that run as jobs on a thread pool, because they are long or *cold* (they need the disk), and events between a
+//! read's snapshot and the end of its job (section J of `docs/internals/rules.md`).
 
 use bytes::Bytes;
 use quorate_model_redis as kv;

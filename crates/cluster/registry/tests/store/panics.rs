@@ -1,4 +1,5 @@
-//! A panic in code that has changed nothing fails one request, and the store goes on (O4).
+//! A panic in code that has changed nothing fails one request, and the store goes on (O4 in
+//! `docs/internals/rules.md`).
 
 use quorate_proto::{Answer, CommandError, ForwardBody, Query, Reply, Wait};
 use quorate_redis_shard::{RedisStore as _, Round};
@@ -16,6 +17,7 @@ scenes! {
 const FAILED: Answer = Answer::Error(CommandError::Internal);
 
 impl Scene {
+    /// Makes every read of the key `poison` panic.
     fn poison(&mut self) {
         for node in &self.cluster.nodes {
             node.disk.panic_at_reads_of(Some(b"poison"));

@@ -1,4 +1,5 @@
-//! A test fixture: three stores, with helpers that send requests as a coordinator and as other clients.
+//! A test fixture: three stores in one thread, with helpers that send requests as a client, or as the
+//! coordinator of a two-phase commit. A *scene* is a test that runs on this fixture.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
@@ -24,7 +25,7 @@ pub(super) const NIL: Answer = Answer::Nil;
 pub(super) const READ_WAIT_TICKS: usize = 5;
 pub(super) const AT: Address = Address::from_slot(0);
 
-/// Makes a test of each function, and lists them for the mutants.
+/// Makes a test of each function, and lists the functions in `SCENES` for mutation testing.
 macro_rules! scenes {
     ($($name:ident)*) => {
         #[allow(dead_code, reason = "the search for mutants plays them")]
@@ -45,7 +46,7 @@ pub(super) use scenes;
 
 pub(crate) type Named = (&'static str, fn(&mut Scene));
 
-/// Plays one scene after the other as the seed grows. The error is the claim of the scene.
+/// Runs the scene that the seed selects. The error is the name of the failed scene.
 #[allow(dead_code, reason = "the search for mutants calls it")]
 pub(crate) fn run(scenes: &[Named], seed: u64) -> Result<(), String> {
     let (name, play) = scenes[seed as usize % scenes.len()];
@@ -154,13 +155,14 @@ impl Scene {
         self.outcomes_at(node).into_iter().map(answer).collect()
     }
 
+    /// Sends a request for locks, which must be answered at once.
     pub(super) fn held(&mut self, hold: LockSlots) -> LockedSlots {
         let answers = self.ask([asking(hold)]);
         assert_eq!(answers.len(), 1, "{answers:?}");
         held_in(&answers[0])
     }
 
-    /// Holds `a`, and returns the Prepare that sets it to 10.
+    /// Locks the key `a` for batch `number`, and returns the Prepare that sets it to 10.
     pub(super) fn hold_a(&mut self, number: u64) -> Prepare {
         let lock_token = self.held(hold(number, &["a"])).lock_token;
         Prepare {

@@ -1,4 +1,4 @@
-//! Scenarios PS-02 and PS-07: what a removed replica leaves, and what a snapshot contains.
+//! What a removed replica leaves, and what a snapshot contains (PS-02 and PS-07 in `docs/internals/scenarios.md`).
 
 use std::cell::RefCell;
 use std::rc::Rc;

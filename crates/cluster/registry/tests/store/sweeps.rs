@@ -1,5 +1,5 @@
-//! T3 and S3: a leader removes expired keys and sessions in time, although it searches for them only when some may be
-//! due.
+//! A leader removes (*sweeps*) expired keys and client sessions in time, although it searches for them only when some
+//! may be due (T3 and S3 in `docs/internals/rules.md`).
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Expiry, ForwardBody, Op, Outcome, Run, RunIn, Session, SetCondition, SetExpiry};

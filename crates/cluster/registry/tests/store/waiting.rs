@@ -3,6 +3,8 @@
 //! Each cell of the table gets a new cluster, in which an obstacle makes one request wait in that place. The obstacle stays
 //! until the request is answered, except in the column of splits, because a split may have to wait for it too. So an answer
 //! shows that the event has ended the wait.
+//!
+//! Codes such as O5 name rules in `docs/internals/rules.md`.
 
 use quorate_model_redis as kv;
 use quorate_proto::{

@@ -1,4 +1,9 @@
-//! Slot locks in a leader's memory: which requests wait for them, and what releases them.
+//! The locks that a shard's leader keeps in memory for a cross-shard batch, before the batch is prepared:
+//! which requests wait for them, and what releases them.
+//!
+//! The tests play the coordinator of the two-phase commit. In their names, a *hold* is such a lock, a
+//! *ticket* is its `lock_token`, and a *parked* request waits for it. Codes such as A8 name rules in
+//! `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_redis::slot_of;

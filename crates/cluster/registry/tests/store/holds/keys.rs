@@ -1,4 +1,7 @@
-//! Locks on keys, and several batches in one shard (C1, C17 to C19).
+//! Locks on single keys, and several batches in one shard (C1 and C17 to C19 in `docs/internals/rules.md`).
+//!
+//! The tests play the coordinators of two-phase commit. A *batch* is the cross-shard transactions that commit together.
+//! Each *lane* of a coordinator runs one batch at a time. A *parked* request waits for a lock.
 
 use quorate_model_redis as kv;
 use quorate_model_redis::cross_shard::locks;

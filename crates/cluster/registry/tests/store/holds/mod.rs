@@ -1,4 +1,6 @@
-//! A shard as a participant in two-phase commit (rules C). The tests play the coordinator.
+//! A shard as a participant in two-phase commit (section C of `docs/internals/rules.md`). The tests play the
+//! coordinator. They cover locks in memory (`holding`, `keys`), the prepared state (`prepared`), and reads
+//! (`reading`).
 
 mod holding;
 mod keys;

@@ -1,4 +1,8 @@
-//! The stored record of a prepared batch: which failures it survives, and how `Finish` commits or aborts it.
+//! The record that a shard stores when it prepares a batch of cross-shard transactions in two-phase commit:
+//! which failures it survives, and how `Finish` commits or aborts it.
+//!
+//! The tests play the coordinator, and name batches by number. Codes such as R8 name rules in
+//! `docs/internals/rules.md`.
 
 use quorate_model_redis as kv;
 use quorate_proto::Answer::{Int, NeverRuns};

@@ -1,4 +1,6 @@
-//! The answers to `LockSlots`, and lock-free cross-shard reads: an optimistic read followed by validation.
+//! How the coordinator of a cross-shard transaction reads from a shard. `LockSlots` takes locks (a *hold*)
+//! and answers with rows. A lock-free read is an optimistic read followed by validation. The tests play the
+//! coordinator.
 
 use bytes::Bytes;
 use quorate_model_redis as kv;
