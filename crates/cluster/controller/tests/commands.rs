@@ -1,4 +1,7 @@
-//! Tests what each command does and refuses, and that the stored rows match the state in memory.
+//! Tests what each command of the controller's state machine does and refuses, and that the stored rows match the
+//! state in memory. `Hosted` runs the state machine without Raft.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_controller::{Controller, DOWN_AFTER_US};

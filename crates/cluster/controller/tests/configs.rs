@@ -1,4 +1,6 @@
-//! Scenarios C-01 to C-11: Join, Leave, Move and Query, on the state machine alone.
+//! Join, Leave, Move and Query, on the controller's state machine alone (C-01 to C-11 in
+//! `docs/internals/scenarios.md`). A *group* is a set of stores that shards are assigned to, and a *config* is a
+//! numbered version of that assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,7 @@
-//! Scenarios HB-10 to HB-18: how heartbeats from current and former shard leaders update the controller's shard map.
+//! How heartbeats from current and former shard leaders update the controller's shard map: each shard's range, members
+//! and leader. A *word* is one shard's report in a heartbeat.
+//!
+//! HB-10 to HB-18 are in `docs/internals/scenarios.md`, and codes such as M3 in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 

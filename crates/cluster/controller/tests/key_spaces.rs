@@ -1,4 +1,5 @@
-//! Tests where an ordered key space is created, and that it is created only once.
+//! Tests on which stores the controller creates the first shard of an ordered key space, such as `raw`, and
+//! that it does so only once.
 
 use quorate_proto::{Answer, CommandError, ControlCommand, KeySpace, ShardHeartbeat};
 use quorate_raft::Term;
@@ -13,15 +14,17 @@ const LEADERSHIP: Leadership = Leadership {
     term: Term(7),
     now_us: 0,
 };
+/// The ids of the cluster's stores.
 const ALL: [u64; 3] = [1, 2, 5];
 const NOT_YET: Answer = Answer::Error(CommandError::NotHeardYet);
 
+/// Delivers a heartbeat in which `store` reports the shards that it leads.
 fn hear(hosted: &mut Hosted, store: u64, shards: &[ShardHeartbeat]) {
     let beat = beat((store, store.into()), 1, 2, shards);
     assert_eq!(hosted.machine.take_heartbeat(LEADERSHIP, &beat), Some(0));
 }
 
-/// Only store 1 was heard, which leads all shards.
+/// A controller that has had a heartbeat only from store 1, which leads all shards.
 fn warm() -> Hosted {
     let mut hosted = Hosted::registered(1);
     hear(
@@ -32,6 +35,7 @@ fn warm() -> Hosted {
     hosted
 }
 
+/// Asks for the key space `raw`.
 fn make(hosted: &mut Hosted) -> Answer {
     let mut command = ControlCommand::MakeKeySpace {
         space: KeySpace::Raw.into(),

@@ -1,4 +1,7 @@
-//! Scenarios B-07 and B-08: how operators complete, fail, time out or become obsolete.
+//! How operators complete, fail, time out or become obsolete. As in TiKV's PD, an *operator* is a change to one
+//! shard that a scheduler has decided on, such as moving a replica.
+//!
+//! B-07 and B-08 are in `docs/internals/scenarios.md`, and codes such as M2 in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +17,7 @@ use crate::support::view::{add_shard, carry_out, cluster, held, led, set_conditi
 
 const SECOND: u64 = 1_000_000;
 
+/// Runs the schedulers once, at the time `seconds`. Returns what happened to operators in that round.
 fn round(operators: &mut Operators, seconds: u64, view: &ClusterView) -> Counters {
     round_within(&Policy::default().limits, operators, seconds, view)
 }
@@ -25,6 +29,7 @@ fn round_within(limits: &Limits, operators: &mut Operators, seconds: u64, view: 
     counters
 }
 
+/// The counters after so many operators were issued, completed, and dropped as obsolete.
 fn counts(given: u64, done: u64, void: u64) -> Counters {
     Counters {
         operators_given: given,

@@ -1,5 +1,6 @@
-//! Scenarios B-07 and B-08: when the controller's leader issues orders, to which stores, and what it records in its
-//! log.
+//! When the controller's leader issues orders, to which stores, and what it records in its log (B-07 and B-08 in
+//! `docs/internals/scenarios.md`). An *order* answers a store's heartbeat, and tells it to change a shard, such as by
+//! adding a replica.
 
 use std::collections::BTreeMap;
 
@@ -44,6 +45,7 @@ fn ordered(hosted: &mut Hosted, leadership: Leadership, store: u64) -> Vec<Order
     )
 }
 
+/// The ids of the cluster's stores.
 const ALL: [u64; 3] = [1, 2, 5];
 
 #[test]

@@ -1,4 +1,6 @@
 //! Tests the dry run of placement commands, the answer to a merge request, and the list of outstanding moves.
+//!
+//! A *group* is a set of stores that shards are assigned to. Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 

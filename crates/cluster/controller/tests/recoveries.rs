@@ -1,5 +1,5 @@
-//! Scenario X-15: deciding which shards have lost their majority, when the survivors' view of the membership is
-//! outdated.
+//! Deciding which shards have lost their majority, when the survivors' view of the membership is outdated (X-15 in
+//! `docs/internals/scenarios.md`).
 
 use std::collections::BTreeSet;
 

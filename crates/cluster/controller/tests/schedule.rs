@@ -1,4 +1,5 @@
-//! Scenarios B-01 to B-06: the operators that the schedulers produce.
+//! The operators that the schedulers produce (B-01 to B-06 in `docs/internals/scenarios.md`). As in TiKV's PD, an
+//! *operator* is a change to one shard, such as moving a replica or its leadership.
 
 use std::collections::{BTreeMap, BTreeSet};
 

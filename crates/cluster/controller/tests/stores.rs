@@ -1,4 +1,7 @@
-//! Tests the lifecycle of stores, starting with the ids that new ones get (P7).
+//! Tests the lifecycle of stores in the controller, starting with the ids that new ones get.
+//!
+//! A store's *incarnation* is a random number drawn when its directory is formatted, which tells a wiped disk from the
+//! original (P7 in `docs/internals/rules.md`).
 
 use bytes::Bytes;
 use quorate_controller::{Controller, DEFAULT_GROUP, SETTLE_US};

@@ -1,4 +1,5 @@
-//! Scenario B-10: the timestamp oracle, with the test acting as the leader.
+//! The timestamp oracle, with the test acting as the controller's leader (B-10 in
+//! `docs/internals/scenarios.md`).
 
 use quorate_controller::Controller;
 use quorate_proto::{Answer, CommandError, ControlCommand, TIMESTAMP_COUNT_BITS, TIMESTAMPS_MAX};

@@ -1,9 +1,11 @@
-//! The Redis clients of the model's cluster, and what the stores report of them.
+//! The Redis clients of the modelled cluster in `model.rs`, and the traffic statistics that its stores report to
+//! the controller.
 
 use quorate_proto::{CommandSample, ProcessorUse, SAMPLED_ONE_IN, TRAFFIC_SAMPLES_MAX, Traffic};
 use quorate_random::SplitMix64;
 use quorate_request::SLOTS;
 
+/// The processor time that one core has in a second.
 const CORE_US: u64 = 1_000_000;
 
 /// Clients that use all slots evenly.
