@@ -1,4 +1,5 @@
-//! Every mutant of the table can be switched on.
+//! Checks the table of mutants (deliberate bugs for mutation testing): each row is complete, and the text
+//! that it replaces still occurs exactly once in the sources.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

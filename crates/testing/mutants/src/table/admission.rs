@@ -1,4 +1,5 @@
-//! Admission control, and the rule for timeouts.
+//! Mutants (deliberate bugs) in admission control, which limits the writes that a leader takes into its log, and in
+//! the timeouts of requests.
 
 use super::Mutant;
 

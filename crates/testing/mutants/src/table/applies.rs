@@ -1,4 +1,5 @@
-//! Long and cold entries (rules A).
+//! Mutants (deliberate bugs) in applying log entries that are long, or *cold* (they need the disk), and in deferring
+//! entries on followers (section A of `docs/internals/rules.md`).
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! What an archiver reads, the log that is kept for it, and what it makes of the answers.
+//! Mutants (deliberate bugs) in continuous backup: what the archiver reads from shards, the log that is kept
+//! for it, and what it makes of the answers.
 //!
 //! Codes such as Y5 name rules in `docs/internals/rules.md`.
 

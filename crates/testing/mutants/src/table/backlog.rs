@@ -1,4 +1,5 @@
-//! Mutants of sweeps that keep up with writers, and of scripts on a full disk.
+//! Mutants (deliberate bugs) in the garbage collection (*sweeps*) that must keep up with writers, and in
+//! scripts on a full disk.
 //!
 //! Codes such as T8 name rules in `docs/internals/rules.md`.
 

@@ -1,4 +1,5 @@
-//! Disks that are slow or hang. Codes such as H2 name rules in `docs/internals/rules.md`.
+//! Mutants (deliberate bugs) in the handling of disks that are slow or hang. Codes such as H2 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 

@@ -1,4 +1,4 @@
-//! The coordinator of transactions over shards.
+//! Mutants (deliberate bugs) in the coordinator, which commits batches of cross-shard transactions by two-phase commit.
 
 use super::Mutant;
 

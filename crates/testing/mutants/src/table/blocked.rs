@@ -1,4 +1,5 @@
-//! Serving blocked clients before the next command on their keys (W5, W6).
+//! Mutants (deliberate bugs) in serving blocked clients, such as those in BLPOP, before the next command on their
+//! keys (W5 and W6 in `docs/internals/rules.md`).
 
 use super::Mutant;
 

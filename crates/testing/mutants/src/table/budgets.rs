@@ -1,4 +1,5 @@
-//! The budget of an entry, spills, and copies between shards.
+//! Mutants (deliberate bugs) in the memory budget of a log entry, in spilling to disk what does not fit into
+//! memory, and in copies between shards.
 
 use super::Mutant;
 

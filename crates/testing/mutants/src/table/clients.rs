@@ -1,4 +1,4 @@
-//! What clients are told: outcomes, sessions, time.
+//! Mutants (deliberate bugs) in what clients are told: the outcomes of writes, exactly-once sessions, and time.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! What the consensus core breaks: elections, replication, reads, leases, and the order of what it gives.
+//! Mutants (deliberate bugs) in the Raft core: elections, replication, reads, leases, and the order of its output.
 
 use super::*;
 
@@ -376,7 +376,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
 ];
 
-/// What mutants change besides the place in their row.
+/// Further changes for those mutants above that must alter more than one place.
 pub(super) const SECOND_PLACES: &[Mutant] = &[
     Mutant {
         // The request must come to the replica that has stepped down, and be answered there.

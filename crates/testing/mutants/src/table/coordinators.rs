@@ -1,4 +1,5 @@
-//! Locks on keys, several batches at once, and several coordinators (rules C).
+//! Mutants (deliberate bugs) in cross-shard transactions: locks on keys, several batches of transactions at
+//! once, and several coordinators (section C of `docs/internals/rules.md`).
 
 use super::Mutant;
 

@@ -1,4 +1,4 @@
-//! The counts of keys.
+//! Mutants (deliberate bugs) in the counts of keys that each shard keeps for DBSIZE.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! Databases that move to dedicated shards, and commands between such shards.
+//! Mutants (deliberate bugs) in moving a Redis database to a shard of its own, and in commands between such
+//! shards.
 //!
 //! Codes such as I2 name rules in `docs/internals/rules.md`.
 

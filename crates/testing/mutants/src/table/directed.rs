@@ -1,4 +1,5 @@
-//! Messages and changed keys that go only to those who want them (rules E6, E7 and E13).
+//! Mutants (deliberate bugs) in sending published messages and changed keys only to the stores and workers
+//! that want them (E6, E7 and E13 in `docs/internals/rules.md`).
 
 use super::Mutant;
 

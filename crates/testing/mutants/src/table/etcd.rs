@@ -1,4 +1,4 @@
-//! etcd's revisions, watches, leases and key spaces.
+//! Mutants (deliberate bugs) in etcd's revisions, watches, leases and key spaces.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! The fast path is taken where a request would wait, or writes that share an entry affect each other.
+//! Mutants (deliberate bugs) in the fast path, by which a local leader serves a command that has nothing to wait for.
+//! They take it where a request should wait, or let writes that share a log entry affect each other.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! Deadlines of hash fields (rules T).
+//! Mutants (deliberate bugs) in the expiry times (*deadlines*) of hash fields (section T of
+//! `docs/internals/rules.md`).
 
 use super::Mutant;
 

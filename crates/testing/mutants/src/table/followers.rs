@@ -1,4 +1,4 @@
-//! Reads from followers (rules R4 to R7).
+//! Mutants (deliberate bugs) in reads from followers (R4 to R7 in `docs/internals/rules.md`).
 
 use super::Mutant;
 
@@ -66,7 +66,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
 ];
 
-/// Further places of the mutants above.
+/// Further changes for those mutants above that must alter more than one place.
 pub(super) const SECOND_PLACES: &[Mutant] = &[Mutant {
     name: "follower-read-overtakes-a-write",
     file: "crates/cluster/store/src/requests/ordering_queues.rs",

@@ -1,4 +1,4 @@
-//! Which replicas count as current, and whether a node may stop.
+//! Mutants (deliberate bugs) in deciding which replicas are caught up, and whether a node may stop.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! A shard's part in transactions over shards (rules C).
+//! Mutants (deliberate bugs) in a shard's part in the two-phase commit of cross-shard transactions (section C
+//! of `docs/internals/rules.md`). A *hold* is a lock that the shard keeps for such transactions.
 
 use super::Mutant;
 

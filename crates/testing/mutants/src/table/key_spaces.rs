@@ -1,4 +1,5 @@
-//! Ordered key spaces as shards, and the timestamps of transactions.
+//! Mutants (deliberate bugs) in the shards of the ordered key spaces, which are divided by key range as in
+//! TiKV, and in the timestamps of transactions.
 
 use super::Mutant;
 

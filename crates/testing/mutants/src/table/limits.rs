@@ -1,4 +1,4 @@
-//! The size limits, and oversized answers in sessions.
+//! Mutants (deliberate bugs) in the size limits, and in oversized answers that exactly-once sessions store.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! Connections through a third node while a link is cut, and what waits for a slow link.
+//! Mutants (deliberate bugs) in connections through a third node (*circuits*) while a link is cut, and in the queues
+//! for a slow link.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! Confirmations, lost messages, and clients' caches (rules E4 to E7).
+//! Mutants (deliberate bugs) in pub/sub and CLIENT TRACKING: confirming subscriptions, noticing lost
+//! messages, and invalidating clients' caches (E4 to E7 in `docs/internals/rules.md`).
 
 use super::Mutant;
 

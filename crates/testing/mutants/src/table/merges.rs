@@ -1,4 +1,4 @@
-//! Merges of shards (rules F in `docs/internals/rules.md`).
+//! Mutants (deliberate bugs) in merging shards (section F of `docs/internals/rules.md`).
 
 use super::Mutant;
 

@@ -1,4 +1,6 @@
-//! The order of messages over shards (rules E9 to E12).
+//! Mutants (deliberate bugs) in the order of pub/sub messages across shards (E9 to E12 in
+//! `docs/internals/rules.md`). A *receipt* acknowledges that messages have reached their subscribers' worker
+//! thread.
 
 use super::Mutant;
 

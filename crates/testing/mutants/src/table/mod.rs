@@ -1,5 +1,6 @@
-//! Every mutant: its name, what it breaks, which suite is expected to catch it and by which check, and the text that it
-//! replaces.
+//! The table of mutants, which are deliberate bugs that the tests must catch. Each has a name, what it breaks, the
+//! suite and the check that are expected to catch it, and the text that it replaces. Each module has the mutants of one
+//! subject.
 
 mod admission;
 mod applies;
@@ -138,9 +139,9 @@ pub struct Mutant {
     pub name: &'static str,
     /// The rule or property that it breaks, and how.
     pub breaks: &'static str,
-    /// Where it is looked for: a profile of the simulator, or one of the [`COMPONENT_SUITES`].
+    /// The tests that should catch it: a profile of the simulator, or one of the [`COMPONENT_SUITES`].
     pub suite: &'static str,
-    /// How what the check says begins that is expected to see it; another one may be faster.
+    /// The beginning of the failure message that is expected. Another check may catch the mutant first.
     pub check: &'static str,
     /// The file that it changes.
     pub file: &'static str,

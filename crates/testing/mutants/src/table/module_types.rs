@@ -1,4 +1,4 @@
-//! JSON documents and Bloom filters.
+//! Mutants (deliberate bugs) in JSON documents and Bloom filters.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! One-phase commits, and the rounds that fetch timestamps (rules D4 and D5).
+//! Mutants (deliberate bugs) in the one-phase commit of transactions on ordered keys, and in fetching their
+//! timestamps (D4 and D5 in `docs/internals/rules.md`).
 
 use super::Mutant;
 
@@ -105,7 +106,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
 ];
 
-/// Further places of the mutants above.
+/// Further changes for those mutants above that must alter more than one place.
 pub(super) const SECOND_PLACES: &[Mutant] = &[
     Mutant {
         name: "marks-outlive-their-term",

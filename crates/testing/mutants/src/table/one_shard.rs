@@ -1,4 +1,5 @@
-//! Commands on several slots of one shard, which run without the coordinator (C15, C16).
+//! Mutants (deliberate bugs) in commands on several slots of one shard, which run without the coordinator of
+//! cross-shard transactions (C15 and C16 in `docs/internals/rules.md`).
 
 use super::Mutant;
 

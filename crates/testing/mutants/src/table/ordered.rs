@@ -1,4 +1,5 @@
-//! Ordered keys: their model, the coordinator of transactions, and the safe point.
+//! Mutants (deliberate bugs) in TiKV-style transactions on ordered keys: their data model, their coordinator,
+//! and the safe point of garbage collection.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! Requests that meet a bug (O4), and passes that miss an element (C13).
+//! Mutants (deliberate bugs) in confining a panic to one request (O4), and in cross-shard transactions that
+//! use an element which has not been fetched yet (C13). The codes name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 

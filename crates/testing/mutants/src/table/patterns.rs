@@ -1,4 +1,5 @@
-//! Patterns of subscriptions that exceed the budget of a turn (E15).
+//! Mutants (deliberate bugs) in subscription patterns that are too costly to match within one iteration of
+//! the event loop (E15 in `docs/internals/rules.md`).
 
 use super::Mutant;
 

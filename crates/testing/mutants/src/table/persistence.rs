@@ -1,4 +1,5 @@
-//! What does not survive: the log, snapshots, what is applied from them.
+//! Mutants (deliberate bugs) that lose data in a crash: in the Raft log, in snapshots, and in what is applied from
+//! them.
 
 use super::*;
 

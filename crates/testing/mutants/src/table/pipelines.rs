@@ -1,4 +1,4 @@
-//! The order of a connection's commands across slots.
+//! Mutants (deliberate bugs) in the order of a connection's pipelined commands across slots.
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! The controller and its schedulers.
+//! Mutants (deliberate bugs) in the controller, which tracks the cluster's layout, and in its schedulers, which move
+//! replicas.
 
 use super::*;
 

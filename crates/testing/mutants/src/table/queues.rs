@@ -1,4 +1,4 @@
-//! Scripts, clients that are blocked, and messages.
+//! Mutants (deliberate bugs) in Lua scripts, blocking commands and pub/sub.
 
 use super::Mutant;
 

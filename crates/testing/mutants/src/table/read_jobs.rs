@@ -1,4 +1,5 @@
-//! Reads and searches that are jobs (rules J).
+//! Mutants (deliberate bugs) in reads and searches that run as jobs on a thread pool (section J of
+//! `docs/internals/rules.md`).
 
 use super::Mutant;
 

@@ -1,4 +1,4 @@
-//! Shards that lost their majority for ever.
+//! Mutants (deliberate bugs) in the recovery of shards that have lost their majority for ever.
 
 use super::*;
 

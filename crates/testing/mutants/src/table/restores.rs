@@ -1,4 +1,5 @@
-//! The cut of a restore to a time (rules Y).
+//! Mutants (deliberate bugs) in how a point-in-time restore chooses a consistent cut through the shards' logs
+//! (section Y of `docs/internals/rules.md`).
 
 use super::Mutant;
 

@@ -1,4 +1,5 @@
-//! Commands whose results have changed with a cluster version.
+//! Mutants (deliberate bugs) in commands whose results have changed with a cluster version. Each behavior is a
+//! *revision*, and old log entries must keep theirs.
 
 use super::Mutant;
 

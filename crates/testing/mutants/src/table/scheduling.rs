@@ -1,4 +1,5 @@
-//! Scheduling by load, size, space and distance (rules H5, H6, M5, M6 and M10 in `docs/internals/rules.md`).
+//! Mutants (deliberate bugs) in scheduling by load, size, space and distance (H5, H6, M5, M6 and M10 in
+//! `docs/internals/rules.md`).
 
 use super::Mutant;
 

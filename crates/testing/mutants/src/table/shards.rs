@@ -1,4 +1,4 @@
-//! Shards that change their members or their range.
+//! Mutants (deliberate bugs) in shards that change their members or their range.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Sizes, loads and the pace of snapshots. Codes such as M7 name rules in `docs/internals/rules.md`.
+//! Mutants (deliberate bugs) in measuring shards' sizes and loads, and in the pace of snapshots. Codes such
+//! as M7 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 

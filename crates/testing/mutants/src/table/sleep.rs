@@ -1,4 +1,5 @@
-//! Idle shards (rules Z).
+//! Mutants (deliberate bugs) in hibernation, by which idle shards stop their Raft heartbeats (section Z of
+//! `docs/internals/rules.md`).
 
 use super::Mutant;
 

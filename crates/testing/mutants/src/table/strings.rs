@@ -1,4 +1,5 @@
-//! Strings in chunks, and the conversion of old large keys.
+//! Mutants (deliberate bugs) in long strings that are stored in chunks, and in converting large keys from
+//! their old encodings.
 
 use super::Mutant;
 

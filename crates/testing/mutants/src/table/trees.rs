@@ -1,4 +1,4 @@
-//! The counted trees of large collections.
+//! Mutants (deliberate bugs) in the trees that index large collections and count their elements.
 
 use super::Mutant;
 

@@ -1,4 +1,4 @@
-//! Collections, transactions and databases.
+//! Mutants (deliberate bugs) in Redis's collections, transactions and databases.
 
 use super::Mutant;
 

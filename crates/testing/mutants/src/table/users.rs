@@ -1,4 +1,4 @@
-//! Users, and how their changes reach all nodes and connections.
+//! Mutants (deliberate bugs) in ACL users, and in how their changes reach all nodes and connections.
 
 use super::Mutant;
 

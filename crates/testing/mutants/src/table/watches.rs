@@ -1,4 +1,4 @@
-//! WATCH (rules V).
+//! Mutants (deliberate bugs) in Redis's WATCH (section V of `docs/internals/rules.md`).
 
 use super::Mutant;
 

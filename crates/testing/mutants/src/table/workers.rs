@@ -1,4 +1,4 @@
-//! Several workers in one store, and their logs.
+//! Mutants (deliberate bugs) in running one store on several worker threads, each with its own Raft log.
 
 use super::Mutant;
 

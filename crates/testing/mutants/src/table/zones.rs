@@ -1,4 +1,4 @@
-//! Zones.
+//! Mutants (deliberate bugs) in spreading a shard's replicas over availability zones.
 
 use super::Mutant;
 
