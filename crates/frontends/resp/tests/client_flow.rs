@@ -1,5 +1,5 @@
-//! Backpressure: the size of their replies limits how many commands a session has in flight, and long replies are
-//! encoded in slices.
+//! Backpressure in a `ClientSession`, the state of one connection. The size of recent replies limits how many
+//! commands it has in flight, and long replies are encoded in slices.
 
 use quorate_proto::ordered::{Found, OrderedAnswer, ScanPage, Stop};
 use quorate_proto::{Answer, Reply};
@@ -19,6 +19,7 @@ fn used_to(answer: &Answer) -> Harness {
     harness
 }
 
+/// Pipelines the command 2,000 times. Returns how many requests the session sends before it gets any answer.
 fn under_way(mut harness: Harness, command: &str) -> usize {
     harness.send(format!("{command}\r\n").repeat(2000).as_bytes());
     harness.take().len()

@@ -1,4 +1,4 @@
-//! Sessions that share a memory budget: what they count, reserve, wait for and refuse.
+//! Connections (`ClientSession`s) that share a memory budget: what they count, reserve, wait for and refuse.
 //!
 //! The search for mutants also runs the tests that are `pub(crate)`.
 

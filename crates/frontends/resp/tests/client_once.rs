@@ -1,4 +1,5 @@
-//! ONCE (exactly-once writes): the requests that a session sends to the store, and the replies that the client gets.
+//! `ONCE SESSION SEQ COMMAND`, Quorate's command for exactly-once writes: the requests that a connection sends to
+//! the store for it, and the replies that the client gets.
 
 use quorate_proto::{Answer, CommandError, ForwardBody, Op, Session, UnknownReason};
 use quorate_request::opened_ms;

@@ -1,4 +1,8 @@
-//! Which requests a session sends, and in which order, for commands and pipelines that span several slots (rules Q).
+//! Which requests a connection (`ClientSession`) sends to the store, and in which order, for commands and pipelines
+//! that span several slots (section Q of `docs/internals/rules.md`).
+//!
+//! The *coordinator* runs commands over several shards. Pipelined commands are *gathered* when they are sent as the
+//! *steps* of one request.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +20,7 @@ use quorate_store::{ClientOutcome, ClientRequest, Refusal, RouteMode, Target};
 use crate::client_support::{FakeStore, Harness, view};
 
 const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
+/// The outcome of a script that has left its slot: it has used a key that it did not declare.
 const LEFT: ClientOutcome =
     ClientOutcome::NotApplied(Refusal::NeedsCoordinator(CoordinatorReason::UndeclaredData));
 
@@ -34,7 +39,7 @@ fn session(order: PipelineOrder) -> Harness {
     node
 }
 
-/// Runs one of the cases. The search for mutants calls this.
+/// Runs the test that the seed selects, for mutation testing.
 #[allow(dead_code, reason = "only that search calls it")]
 pub(crate) fn run(seed: u64) {
     let cases = [

@@ -1,4 +1,5 @@
-//! Which commands a session offers to the store's fast path, and that their replies stay in order.
+//! Which commands a connection offers to the store's fast path, and that their replies stay in order. On the
+//! fast path a local leader takes a command directly, without a queued request.
 
 use quorate_proto::{Answer, CommandError, ForwardBody, Query};
 use quorate_resp::ClientContext;
@@ -6,7 +7,7 @@ use quorate_store::{ClientOutcome, FastPath, RequestId, Times};
 
 use crate::client_support::{Harness, view};
 
-/// Takes all that it can.
+/// A fake fast path that accepts everything, and records what it was offered.
 #[derive(Default)]
 struct Open {
     reads: usize,

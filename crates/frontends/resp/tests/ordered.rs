@@ -1,4 +1,5 @@
-//! The requests that RAW and TXN send: no redirected or stale reads, whatever the connection's mode.
+//! The requests that RAW and TXN, the commands on ordered keys, send to the store. Whatever the connection's
+//! mode, they are not redirected, and transactions read no stale data.
 
 use quorate_store::{ReadFrom, RouteMode};
 

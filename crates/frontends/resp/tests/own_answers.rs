@@ -1,4 +1,5 @@
-//! A user never gets another user's stored reply, nor a reply that the user has lost the permission for (S7, W4).
+//! Shards store the replies to exactly-once writes (`ONCE`), to answer retries. A user never gets another user's stored
+//! reply, nor a reply that the user has lost the permission for (S7 and W4 in `docs/internals/rules.md`).
 
 use quorate_model_redis::{self as kv, Space, Txn, sessions};
 use quorate_proto::{Answer, CLUSTER_VERSION_MAX, ForwardBody, Outcome, Query, SessionTotals, SessionWrite};

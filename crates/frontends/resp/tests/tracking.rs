@@ -1,4 +1,5 @@
-//! CLIENT TRACKING in a session: its options, and the order of invalidations among the replies (E8).
+//! CLIENT TRACKING on one connection: its options, and the order of invalidations among the replies (E8 in
+//! `docs/internals/rules.md`).
 
 use bytes::Bytes;
 use quorate_proto::{Answer, Topic, TopicKind};
@@ -8,7 +9,9 @@ use quorate_store::ClientOutcome;
 use crate::client_support::redis::{Pair, Redis};
 use crate::client_support::{FakeStore, Harness, view};
 
+/// The invalidation of the key `k`, in RESP3.
 const OF_K: &str = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
+/// The invalidation of all keys.
 const OF_ALL: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
 fn connect() -> (Harness, FakeStore) {

@@ -1,4 +1,5 @@
-//! Commands that move data between databases are refused where the cluster cannot run them.
+//! Commands that move data between databases are refused where the cluster cannot run them. Database 3 has a
+//! shard of its own here.
 
 use quorate_proto::Unsplittable;
 

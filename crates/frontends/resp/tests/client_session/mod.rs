@@ -1,4 +1,6 @@
-//! Tests of `ClientSession` against a fake store that answers requests in any order.
+//! Tests of `ClientSession`, which turns one connection's commands into requests to the store, and their
+//! outcomes into replies. A fake store answers the requests in any order. This file has the basic cases, and
+//! each module a family of commands.
 
 mod add_replicas;
 mod cluster;
@@ -16,6 +18,7 @@ use quorate_store::{ClientOutcome, ClientRequest, RequestId};
 
 use crate::client_support::{FakeStore, Harness, Random, view};
 
+/// The first slot of each shard.
 const SHARDS: [u16; 5] = [0, 3000, 6000, 9000, 12_000];
 
 fn harness() -> (Harness, FakeStore) {

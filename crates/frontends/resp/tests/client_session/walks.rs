@@ -1,4 +1,4 @@
-//! Commands on all keys: SCAN, KEYS, DBSIZE and the like.
+//! Commands on all keys: SCAN, KEYS, DBSIZE and the like. A connection serves them by a *walk* over the shards.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -5,7 +5,8 @@ use quorate_testing::parity::{Rule, rule_of};
 use super::beside::{Beside, words};
 use super::generator::Generator;
 
-/// A command that can be compared there.
+/// A random command whose reply can be compared with Redis's. `sees_all` says whether commands on a whole
+/// database work without restriction, and `is_queued` whether the command is for a transaction.
 fn command(generator: &mut Generator, sees_all: bool, is_queued: bool) -> Vec<String> {
     loop {
         let command = generator.command();
