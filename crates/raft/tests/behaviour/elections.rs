@@ -1,4 +1,4 @@
-//! Elections over whole clusters.
+//! Elections in whole clusters. Prefixes such as `tr_02` name scenarios in `docs/internals/scenarios.md`.
 
 use quorate_raft::{HardState, Message, MessageBody, ReplicaId, Role, Term};
 

@@ -1,4 +1,5 @@
-//! Arbitrary messages into one member: no panic, and what must hold for any member whatever it hears.
+//! Feeds arbitrary messages into one member. It must not panic, and must keep the invariants that hold
+//! whatever it receives.
 
 use std::collections::BTreeMap;
 

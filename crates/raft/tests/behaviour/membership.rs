@@ -1,4 +1,5 @@
-//! Membership changes at the surface; the arithmetic is tested by transcripts.
+//! Membership changes through the public interface. The computation of new configurations is tested in
+//! `conformance/`.
 
 use quorate_raft::{
     ConfChange, ConfChangeError, ConfChangeForm, ConfChangeKind, ConfChangeSingle, ConfChangeTransition,

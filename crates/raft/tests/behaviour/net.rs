@@ -1,4 +1,5 @@
-//! Lone members, and clusters whose messages travel in one thread, in order and at once.
+//! The fixtures of the behaviour tests: single members, and clusters whose messages travel in one thread, in
+//! order and at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 

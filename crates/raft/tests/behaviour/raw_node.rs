@@ -1,4 +1,5 @@
-//! The surface: what a Ready holds after a start, a restart and a proposal.
+//! The interface of `RawNode`: what a `Ready` holds after a start, a restart and a proposal. Prefixes such as `rn_01`
+//! name scenarios in `docs/internals/scenarios.md`.
 
 use bytes::Bytes;
 use quorate_raft::{

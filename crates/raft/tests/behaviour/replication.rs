@@ -1,4 +1,5 @@
-//! Replication over whole clusters.
+//! Log replication in whole clusters. Prefixes such as `tr_01` name scenarios in
+//! `docs/internals/scenarios.md`.
 
 use bytes::Bytes;
 use quorate_raft::{HardState, Index, MessageBody, ProgressState, ReplicaId, Term};

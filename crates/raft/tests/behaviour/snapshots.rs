@@ -1,4 +1,5 @@
-//! Snapshots: taking, sending and what follows.
+//! Snapshots: when a leader sends one, and how a follower restores or ignores it. Prefixes such as `tr_24` name
+//! scenarios in `docs/internals/scenarios.md`.
 
 use bytes::Bytes;
 use quorate_raft::{

@@ -1,4 +1,5 @@
-//! The commands of `confchange/`: membership arithmetic alone.
+//! Runs the commands of etcd's Raft test transcripts in `confchange/`. They compute membership changes
+//! without a cluster.
 
 use std::fmt::Write as _;
 

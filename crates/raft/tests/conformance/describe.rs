@@ -1,4 +1,5 @@
-//! The reference's text for our typed values.
+//! Formats this crate's values as etcd's Raft library (the *reference*) prints them, so that its test
+//! transcripts can be compared character for character.
 
 use std::fmt::Write as _;
 

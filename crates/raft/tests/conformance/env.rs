@@ -1,4 +1,5 @@
-//! A cluster in one thread: nodes, one ordered list of messages in flight, and the steps that move them.
+//! The cluster on which etcd's Raft test transcripts are replayed, in one thread: nodes, one ordered list of
+//! messages in flight, and the steps that move them.
 
 use std::fmt::Display;
 

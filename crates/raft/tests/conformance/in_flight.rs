@@ -1,4 +1,5 @@
-//! What lies between nodes, and between a node and its storage threads.
+//! The messages in flight while one of etcd's Raft test transcripts is replayed: between nodes, and from a
+//! node's simulated storage threads to that node.
 
 use quorate_raft::{AppendDone, Entry, Message, ReplicaId, Snapshot};
 

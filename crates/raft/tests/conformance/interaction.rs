@@ -1,4 +1,5 @@
-//! The commands of `interaction/`: a whole cluster, driven step by step.
+//! Runs the commands of etcd's Raft test transcripts in `interaction/`, which drive a whole cluster step by
+//! step. A *stanza* is one command with its expected output.
 
 use bytes::Bytes;
 use quorate_raft::{

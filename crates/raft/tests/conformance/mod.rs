@@ -1,4 +1,5 @@
-//! Replays the reference's transcripts against the core, character for character.
+//! Replays the test transcripts of etcd's Raft library (the *reference*) against this crate, character for
+//! character. A transcript lists commands, each with its expected output.
 //!
 //! The shared transcripts are read from `$QUORATE_SHARED` (by default `shared` beside the workspace), further
 //! ones from `$QUORATE_TRANSCRIPTS` if set, and our own lie in `tests/transcripts`. `QUORATE_REWRITE=1`

@@ -1,4 +1,5 @@
-//! One node of the environment: a core over in-memory storage, its queued storage work and its state machine.
+//! One node of the cluster that replays the test transcripts of etcd's Raft library (the *reference*): a
+//! `RawNode` over in-memory storage, its queued storage work and its state machine.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,5 @@
-//! The commands of `quorum/`: vote and commit arithmetic alone.
+//! Runs the commands of etcd's Raft test transcripts in `quorum/`. They compute vote results and commit
+//! indexes without a cluster. A *stanza* is one command with its expected output.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

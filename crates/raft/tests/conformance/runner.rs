@@ -1,4 +1,5 @@
-//! Runs the transcripts of a directory and reports what differs.
+//! Runs a directory of test transcripts in the format of etcd's Raft library, and reports where the output
+//! differs from the expected one.
 
 use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};

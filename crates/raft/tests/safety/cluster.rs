@@ -1,4 +1,5 @@
-//! A cluster in one thread: members, and a network that holds what is in flight.
+//! The cluster of the randomized safety test, in one thread: members, and a network that holds the messages
+//! in flight.
 
 use std::collections::BTreeMap;
 

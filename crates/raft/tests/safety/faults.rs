@@ -1,11 +1,12 @@
-//! What strikes a cluster: one random event a step.
+//! Fault injection for the randomized safety test. Each step is one random event, such as a delivery, a tick, a
+//! proposal or a crash.
 
 use quorate_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, ConfChangeTransition, ReplicaId, Role};
 
 use super::cluster::Cluster;
 use super::member::Member;
 
-/// How it goes for a while. One kind of trouble at a time gets further than all of them at once.
+/// The rates of faults for the next steps. One kind of trouble at a time gets further than all of them at once.
 pub(crate) struct Weather {
     steps_left: u64,
     /// Crashes in a thousand steps.
@@ -14,7 +15,7 @@ pub(crate) struct Weather {
     burst: u64,
     /// Attempts at changing the members in a thousand steps.
     changes: u64,
-    /// A member whose state machine does not get on, if any.
+    /// A member whose state machine makes no progress, if any.
     pub(crate) lazy: Option<u64>,
 }
 

@@ -1,4 +1,6 @@
-//! The end of a run: faults stop, and the cluster must make progress.
+//! The end of a run of the randomized safety test: faults stop, and the cluster must make progress.
+//!
+//! The *reference* is etcd's Raft library. Codes such as M1 name rules in `docs/internals/rules.md`.
 
 use quorate_raft::{ConfState, Index, ReplicaId};
 

@@ -1,4 +1,5 @@
-//! One member: a core, its disk, its state machine, and the storage work that is queued.
+//! One member in the randomized safety test: a `RawNode`, its disk, its state machine, and its queued storage
+//! work.
 
 use std::collections::VecDeque;
 
