@@ -1,4 +1,6 @@
 //! Membership changes, transfers of leadership, reads, large snapshots and removal, on virtual time.
+//!
+//! Codes such as M3 name rules in `docs/internals/rules.md`.
 
 use quorate_node::sim::{Cluster, Faults, Options, SplitMix64, Ticket};
 use quorate_node::{

@@ -1,4 +1,6 @@
 //! Members over real sockets and files: what the simulator does not cover.
+//!
+//! Codes such as P7 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,8 @@
-//! Agreement without crashes.
+//! Agreement without crashes, on a simulated group: of `docs/internals/scenarios.md`, from MIT
+//! 6.5840.
+//!
+//! `lab.one(command, peers, retry)` submits a command, waits until so many peers have applied it, and returns its
+//! index.
 
 use std::collections::BTreeSet;
 

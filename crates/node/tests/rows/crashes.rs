@@ -1,4 +1,5 @@
-//! Crashes, disconnected peers and churn.
+//! Crashes, disconnected peers and churn, on a simulated group: of
+//! `docs/internals/scenarios.md`, from MIT 6.5840.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ fn text(value: impl ToString) -> Bytes {
     Bytes::from(value.to_string())
 }
 
-/// The pauses of figure 8: mostly short, one in ten up to half an election timeout.
+/// A pause in the scenario of the Raft paper's figure 8: mostly short, one in ten up to half an election timeout.
 fn figure_8_wait(lab: &mut Lab) {
     let wait = if lab.below(10) == 0 {
         lab.below(500 * MS)

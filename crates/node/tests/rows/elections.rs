@@ -1,4 +1,5 @@
-//! Elections.
+//! Elections in a simulated group: of `docs/internals/scenarios.md`, from MIT 6.5840. `rows!`
+//! makes a test of each scenario, which runs with several seeds.
 
 use super::lab::{ELECTION, Lab, MS};
 use super::rows;

@@ -1,5 +1,5 @@
-//! What the rows share: peers by number, disconnections, crashes, and the checks H-01 to H-04
-//! (docs/internals/scenarios.md).
+//! The fixture for the scenarios (*rows*) from MIT 6.5840's Raft labs: a simulated group with peers by number,
+//! disconnections, crashes, and the checks H-01 to H-04 of `docs/internals/scenarios.md`.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,5 @@
-//! Replicated state machines: RSM-01 to RSM-08, with a counter.
+//! A replicated state machine, here a counter, on a simulated group: RSM-01 to RSM-08 of
+//! `docs/internals/scenarios.md`, from MIT 6.5840.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Runs rows with many seeds. A failure prints the command that replays it.
+//! Runs the simulated scenarios (*rows*) with many seeds. A failure prints the command that replays it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Instant;

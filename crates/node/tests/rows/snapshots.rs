@@ -1,4 +1,4 @@
-//! Snapshots.
+//! Snapshots in a simulated group: of `docs/internals/scenarios.md`, from MIT 6.5840.
 
 use super::lab::Lab;
 use super::rows;
