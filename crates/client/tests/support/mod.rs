@@ -1,4 +1,5 @@
-//! A node that follows a script, over a real socket.
+//! A fake node for the client's tests. It listens on a real socket, and a closure of the test decides what it
+//! does with each command.
 
 #![allow(unreachable_pub, reason = "part of a test program")]
 
