@@ -1,4 +1,4 @@
-//! Why a request fails, and the limits that it must keep.
+//! Why a coprocessor request (an SQL query plan or `ANALYZE TABLE`) fails, and the limits that it must keep.
 
 use std::fmt;
 

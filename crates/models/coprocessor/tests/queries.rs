@@ -1,4 +1,4 @@
-//! What queries answer, where the recorded calls do not show it.
+//! The answers to SQL query plans, for cases that the recording of TinySQL's calls in `recorded.rs` lacks.
 
 use quorate_coprocessor::Error;
 use quorate_coprocessor::messages::{ColumnInfo, DagRequest, Expr, FieldType, UNSIGNED_FLAG};
@@ -17,6 +17,8 @@ fn evaluate(flags: u64, expr: Expr) -> Result<(Datum, Vec<i32>), Error> {
     Ok((rows.remove(0).remove(0), warnings))
 }
 
+/// A call of a function on constants. `sig` is the number by which TinySQL's protocol names the function and
+/// its types.
 fn of(sig: i32, arguments: &[Datum]) -> Expr {
     call(sig, &arguments.iter().map(constant).collect::<Vec<_>>())
 }

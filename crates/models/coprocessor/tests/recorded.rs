@@ -1,5 +1,5 @@
-//! The calls that the real TinySQL made to its built-in store, with that store's answers. The README beside the recording
-//! says what may differ.
+//! Replays the coprocessor calls that the real TinySQL made to its built-in store, and compares the answers with that
+//! store's. The README beside the recording says what may differ.
 
 use std::process::Command;
 

@@ -1,4 +1,5 @@
-//! Statistics of more and longer values than the recorded calls have.
+//! The column statistics of `ANALYZE TABLE`, for more and longer values than the recording of TinySQL's calls
+//! has.
 
 use prost::Message;
 use quorate_coprocessor::messages::{AnalyzeColumns, Collector, ColumnStatistics};

@@ -1,4 +1,5 @@
-//! Datums: values that say their own type. Index keys, default values and the rows of an answer are sequences of them.
+//! Datums, TinySQL's encoding of an SQL value with a tag for its type. Index keys, default values and the rows of an
+//! answer are sequences of them.
 //!
 //! | first byte | then |
 //! | --- | --- |

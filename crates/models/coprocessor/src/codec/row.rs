@@ -1,4 +1,5 @@
-//! The value of a row's pair, which holds its columns. All numbers are little-endian.
+//! Decodes a table row as TinySQL stores it: the value of one key-value pair holds the row's columns. All numbers are
+//! little-endian.
 //!
 //! ```text
 //! 128, flags, count of values (2 bytes), count of NULLs (2 bytes),

@@ -1,4 +1,4 @@
-//! The aggregate functions, and their state for one group.
+//! SQL's aggregate functions, such as COUNT and SUM, and their state for one group of a `GROUP BY`.
 
 use std::cmp::Ordering;
 

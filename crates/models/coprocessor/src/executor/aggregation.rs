@@ -1,4 +1,5 @@
-//! `GROUP BY`. The results are partial: TinySQL merges those of all regions.
+//! `GROUP BY` over the rows of one region (shard). The results are partial: TinySQL, the SQL server that sends the
+//! query, merges those of all regions.
 
 use std::collections::BTreeMap;
 

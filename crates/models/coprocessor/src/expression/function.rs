@@ -1,4 +1,5 @@
-//! The scalar functions that TinySQL pushes down. Their logic is three-valued: NULL stands for unknown.
+//! The scalar functions that TinySQL, the SQL server, has its store evaluate. Their logic is three-valued: NULL
+//! stands for unknown.
 
 use std::cmp::Ordering;
 

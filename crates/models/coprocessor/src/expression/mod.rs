@@ -1,4 +1,5 @@
-//! Expressions: checked once when the plan is decoded, and then evaluated for each row.
+//! SQL expressions in a query plan: constants, columns and functions. They are checked once when the plan is
+//! decoded, and then evaluated for each row.
 
 mod arithmetic;
 mod function;
