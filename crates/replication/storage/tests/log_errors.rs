@@ -1,5 +1,7 @@
 //! What an operator is told: each way in which the log cannot be opened or written has its own text, which
 //! names the file.
+//!
+//! Codes such as H1 name rules in `docs/internals/rules.md`.
 
 use quorate_storage::disk::{Disk, Fault, RealDisk, SimDisk};
 use quorate_storage::log::{OpenError, RaftLog};

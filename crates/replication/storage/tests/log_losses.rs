@@ -1,4 +1,5 @@
-//! P10: the loss of records with a file, or with its end, is noticed, also beside flipped bits, and a crash is never taken for one.
+//! The Raft log notices that it has lost records because a file is missing or cut short, also if bits are flipped
+//! besides. It never mistakes a crash for such a loss (P10 in `docs/internals/rules.md`).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use crate::log_common::{
 };
 
 const SEGMENT: u64 = 4096;
-/// Where a segment has the first copy of the log's bounds.
+/// Where a segment file has the first copy of the log's bounds, which name its oldest and its newest segment.
 const BOUNDS_AT: usize = 544;
 const ENTRIES_PER_BATCH: u64 = 10;
 

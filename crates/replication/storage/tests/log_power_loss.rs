@@ -1,5 +1,6 @@
-//! After power loss at any disk operation the log holds an exact prefix of its batches, at least up to the
-//! last sync that succeeded, and what it showed once after an open it shows for ever (P1, P2).
+//! After power loss at any disk operation the Raft log holds an exact prefix of its batches, at least up to
+//! the last sync that succeeded. Whatever it has returned after one open, it returns after every later one
+//! (P1 and P2 in `docs/internals/rules.md`).
 //!
 //! Each seed drives a random workload over a few shards with small segments, so that overwriting, rotation,
 //! recycling and moving of stragglers happen all the time, and lets the process or the machine die at random

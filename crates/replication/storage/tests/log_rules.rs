@@ -1,4 +1,5 @@
-//! One test for each persistence rule (P) that the Raft log implements.
+//! One test for each persistence rule that the Raft log implements. A prefix such as `p1_` names the rule in
+//! `docs/internals/rules.md`.
 
 use quorate_storage::ShardId;
 use quorate_storage::disk::{Fault, SimDisk};
@@ -7,7 +8,9 @@ use quorate_storage::log::{RaftLog, Recovered};
 use crate::log_common::*;
 
 const SEGMENT: u64 = 8192;
+/// The offset of the first frame in a segment file.
 const FRAMES_AT: usize = 1024;
+/// The magic bytes with which a frame begins.
 const MARK: &[u8] = b"QLfr";
 
 fn quarantined(recovered: &Recovered) -> Vec<u64> {

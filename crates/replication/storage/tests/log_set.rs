@@ -1,4 +1,5 @@
-//! P9: when a store's number of workers changes, its shards are redistributed over new logs without any loss.
+//! Each worker thread of a store has its own Raft log. When the number of workers changes, the shards are
+//! redistributed over new logs without any loss (P9 in `docs/internals/rules.md`).
 
 use quorate_storage::disk::{Disk, Fault, SimDisk};
 use quorate_storage::log::{LogSet, OpenError, OpenLog, Recovered, RecoveredShard, vouched};

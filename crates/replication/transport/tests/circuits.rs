@@ -1,4 +1,5 @@
-//! Circuits without sockets: stores 4 and 1 have no link, and 2 and 3 can relay.
+//! Tests of circuits, the connections that a third store relays, without sockets. Stores 4 and 1 have no
+//! direct link, and 2 and 3 can relay.
 
 use std::collections::{BTreeMap, BTreeSet};
 

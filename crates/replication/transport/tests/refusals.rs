@@ -1,4 +1,7 @@
 //! Handshakes and frames that must be refused, and the reasons that are reported.
+//!
+//! A store's *incarnation* is a random number that tells a wiped disk from the original. Its peers *bind* the
+//! store's id to the first one that they see.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +11,8 @@ use quorate_transport::{Channel, PeerConfig, PeerEvent};
 
 use crate::common::{ByHand, Net, config, frame, greeting, hello, identity, response};
 
-/// Store 1 and a store 2 that dials it; the reasons both saw.
+/// Lets store 2, with its configuration changed, dial store 1, which has these bindings. Returns the refusal
+/// that each of them reports.
 fn refusal(
     bindings: BTreeMap<StoreId, Incarnation>,
     change: impl FnOnce(&mut PeerConfig),

@@ -1,4 +1,5 @@
-//! Generators of the messages of unsafe recovery.
+//! Generators of random messages of unsafe recovery, which revives shards that have lost their majority. The
+//! tests of the encodings use them.
 
 use quorate_proto::{
     ControlCommand, ControlQuery, Left, LossRow, Op, PeerMessage, Query, Recovery, Survivor,

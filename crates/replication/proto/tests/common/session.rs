@@ -1,4 +1,5 @@
-//! Generators of the rows of a shard's session table.
+//! Generators of random rows of a shard's session table, which remembers exactly-once writes. The tests of
+//! the encodings use them.
 
 use quorate_proto::{AnswerRow, HeldAnswer, Kept, Outcome, SessionRow, SessionTotals};
 

@@ -1,4 +1,5 @@
-//! The LSM engine upgrades a directory of fjall without losing data, whatever fails meanwhile.
+//! Earlier releases stored their data with the library fjall. The LSM engine upgrades such a directory without losing
+//! data, whatever fails meanwhile.
 
 use std::fs;
 use std::path::{Path, PathBuf};

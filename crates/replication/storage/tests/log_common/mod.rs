@@ -1,4 +1,4 @@
-//! The model that the tests of the log compare with, and small helpers.
+//! The reference model with which the tests compare the Raft log, and small helpers.
 #![allow(unreachable_pub, reason = "part of a test program")]
 
 use std::collections::BTreeMap;
@@ -11,7 +11,8 @@ use quorate_storage::disk::{Disk, SimDisk};
 use quorate_storage::log::{LogBatch, LogOp, LogOptions, RaftLog, Recovered};
 use quorate_storage::{ClusterId, Identity, Incarnation, ShardId, StoreId};
 
-/// Busy shards are numbered below this, a straggler has this number.
+/// Busy shards are numbered below this. The shard with this number is a straggler: it is rarely written, so its
+/// records stay in old segments.
 pub const SHARDS: u64 = 4;
 
 /// What the log should hold.
