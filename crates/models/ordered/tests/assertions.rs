@@ -1,7 +1,8 @@
-//! A prewrite's assertions about whether its keys exist.
+//! As in TiKV, a prewrite may assert that a key exists or is absent, and fails if that is wrong.
 
 use crate::harness::*;
 
+/// A prewrite with an assertion about its last key. In `changes`, `elm=A` sets a key and `elm-` deletes it.
 fn asserting(changes: &str, start_ts: u64, assertion: Assertion) -> OrderedWrite {
     prewrite_with(changes, start_ts, |call| {
         call.mutations.last_mut().unwrap().assertion = assertion

@@ -1,4 +1,5 @@
-//! Tests of shards that share a key prefix with their neighbours, as they do after a split.
+//! Scans and writes at the border between two shards. After a split both keep their rows under the same
+//! prefix in the engine, and each must stay within its own range.
 
 use quorate_model_ordered::{is_row_body, key_of_row, ranges, safe_point};
 

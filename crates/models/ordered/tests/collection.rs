@@ -1,4 +1,7 @@
-//! Tests of garbage collection: the safe point, and keys with many versions.
+//! Garbage collection of old versions. The *safe point* is the oldest timestamp that can still be read.
+//!
+//! `put("a=1 b-", 3, 4)` adds a transaction that starts at 3, commits at 4, sets `a` and deletes `b`. `roll`
+//! adds one that was rolled back.
 
 use crate::harness::*;
 

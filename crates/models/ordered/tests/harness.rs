@@ -1,4 +1,5 @@
-//! The test harness: a shard on an in-memory map that counts row reads, and shorthands for calls.
+//! The test harness for TiKV-style transactions and raw keys: a shard on an in-memory map, and shorthands for
+//! calls.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use quorate_storage::engine::{EngineError, Pair, Pairs, View};
 pub(crate) const NEWEST: u64 = u64::MAX;
 pub(crate) const TTL_MS: u64 = 1500;
 
+/// One shard, with its rows in a map. It counts the rows that are touched.
 #[derive(Clone, Default)]
 pub(crate) struct Region {
     pub(crate) rows: BTreeMap<Bytes, Bytes>,
@@ -104,6 +106,7 @@ impl Region {
         works
     }
 
+    /// Raises the safe point to `ts`, and collects all garbage. Returns the work of each step.
     pub(crate) fn collect(&mut self, ts: u64) -> Vec<usize> {
         self.ok(OrderedWrite::RaiseSafePoint {
             range: self.span.clone(),
@@ -138,6 +141,7 @@ impl Region {
         shown_values(self.read(read))
     }
 
+    /// Reads these keys at a timestamp. Returns their values as text, with `-` for a missing one.
     pub(crate) fn at(&self, names: &str, at: impl Into<ReadAt>) -> String {
         self.values(OrderedRead::Get {
             at: at.into(),

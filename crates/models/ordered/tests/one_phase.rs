@@ -1,7 +1,9 @@
-//! One-phase commit: what it writes, when it falls back to locks, and how repeats are answered.
+//! One-phase commit, which commits a transaction on one shard without locking first: what it writes, when it
+//! falls back to locks, and how repeats are answered.
 
 use crate::harness::*;
 
+/// A one-phase commit. In `changes`, `elm=A` sets a key and `elm-` deletes it.
 fn at_once(changes: &str, start_ts: u64, commit_ts: u64) -> OrderedWrite {
     at_once_with(changes, start_ts, commit_ts, |_| {})
 }

@@ -1,7 +1,10 @@
-//! Prewrite, commit and rollback.
+//! Percolator's prewrite, commit and rollback, on one shard. Prefixes such as `tx_26` name scenarios in
+//! `docs/internals/scenarios.md`.
 
 use crate::harness::*;
 
+/// A shard in which the transaction with the start timestamp 40 has prewritten the key `elm` with the value
+/// `A`.
 fn elm() -> Region {
     empty().lock("elm=A", 40)
 }

@@ -1,8 +1,9 @@
-//! Tests of pessimistic locks.
+//! TiKV's pessimistic locks, which a transaction takes before its prewrite. A transaction is named by its
+//! start timestamp.
 
 use crate::harness::*;
 
-/// Transaction 10 has locked `elm` at 30, after another one's commit.
+/// Transaction 10 has locked the key `elm` with a `for_update_ts` of 30, after another one's commit.
 fn locked() -> Region {
     let mut region = written();
     region.ok(lock_for_update("elm", 10, 30));

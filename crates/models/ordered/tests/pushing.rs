@@ -1,4 +1,5 @@
-//! Readers that pass a live transaction by pushing its commit timestamp, and the options of locks.
+//! A reader need not wait for the lock of a live transaction: as in TiKV, it can *push* the lock's
+//! `min_commit_ts` above its own timestamp, and read the older value. Also tests the other options of locks.
 
 use crate::harness::*;
 

@@ -1,4 +1,8 @@
-//! Tests of snapshot reads.
+//! Snapshot reads of the transactional key space. Prefixes such as `tx_09` name scenarios in
+//! `docs/internals/scenarios.md`.
+//!
+//! `put("fig=A q-", 20, 24)` adds a transaction that starts at 20, commits at 24, sets `fig` and deletes `q`.
+//! `at(keys, ts)` reads, and shows `-` for a missing key.
 
 use crate::harness::*;
 

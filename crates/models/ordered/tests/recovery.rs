@@ -1,9 +1,11 @@
-//! Tests of lock resolution: how other clients finish the transaction of one that has crashed.
+//! Percolator's lock resolution: how other clients finish the transaction of one that has crashed. Prefixes
+//! such as `tx_49` name scenarios in `docs/internals/scenarios.md`.
 
 use quorate_proto::ordered::OrderedAnswer::{Status, Step};
 
 use crate::harness::*;
 
+/// A shard in which a transaction has locked the key `elm` at 7,000 ms, with this time to live.
 fn with_ttl(ttl_ms: u64) -> Region {
     let mut region = empty();
     region.ok(prewrite_with("elm=A", ms(7000), |call| call.ttl_ms = ttl_ms));
@@ -17,6 +19,7 @@ fn alive(ttl_ms: u64) -> OrderedAnswer {
     }))
 }
 
+/// The status check of that transaction, at 9,000 ms.
 fn ask() -> OrderedWrite {
     status("elm", ms(7000), ms(9000))
 }
