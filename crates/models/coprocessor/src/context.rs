@@ -4,6 +4,7 @@
 use crate::error::{Error, Limit};
 use crate::messages::SqlError;
 
+/// This and the next four are bits of `Context::flags`.
 const IGNORE_TRUNCATION: u64 = 1;
 const TRUNCATION_WARNS: u64 = 2;
 const PAD_CHAR: u64 = 4;

@@ -1,4 +1,6 @@
 //! The first executor of every SQL query plan: it turns a stored key-value pair of a table or of an index into a row of values.
+//!
+//! A row's *handle* is its integer primary key, or else a hidden row id. A *datum* is one encoded value.
 
 use bytes::Bytes;
 
@@ -24,6 +26,7 @@ pub(crate) struct Scan {
     source: Source,
     pub(crate) columns: Vec<Column>,
     pub(crate) is_descending: bool,
+    /// Whether the pairs' values must be read, and not only their keys.
     needs_values: bool,
 }
 

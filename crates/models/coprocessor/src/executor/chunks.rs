@@ -8,7 +8,7 @@ use crate::codec::datum;
 use crate::error::{Error, Limit};
 use crate::value::Value;
 
-/// The number of `SelectResponse::chunks`, and also of `Chunk::rows_data`.
+/// The protobuf field number of `SelectResponse::chunks`, and also of `Chunk::rows_data`.
 const FIELD: u32 = 3;
 /// A chunk ends with the row that gives it this size. It depends on the rows alone, not on how the pairs were read.
 const CHUNK_BYTES: usize = 16 << 10;

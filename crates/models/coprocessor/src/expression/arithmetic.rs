@@ -1,4 +1,4 @@
-//! Arithmetic. A result that its type cannot hold is an SQL error, as in MySQL.
+//! Arithmetic in SQL expressions. A result that its type cannot hold is an SQL error, as in MySQL.
 
 use crate::context::Context;
 use crate::error::Error;

@@ -2,6 +2,9 @@
 //!
 //! An index, and a table's handle, are read in order, so they get an exact histogram. For other columns TinySQL builds the
 //! histogram itself, from a sample. It does not check for missing histograms or FM sketches, so empty ones are sent too.
+//!
+//! TinySQL is the SQL server that sends the request. A *handle* is a row's integer primary key or hidden id, and an FM
+//! (Flajolet-Martin) sketch estimates the number of distinct values.
 
 mod collector;
 mod histogram;
