@@ -1,4 +1,5 @@
-//! Drop guards that release a command's resources in the machine, even if its future is cancelled.
+//! Drop guards that release a command's resources in the client's state machine (`Machine`), even if the
+//! command's future is cancelled.
 
 use std::sync::Arc;
 
@@ -33,7 +34,8 @@ impl Drop for Running {
     }
 }
 
-/// A background call that is under way. Dropping this reports how it ended, also when the runtime stops.
+/// A command that the client has issued for itself, such as opening a session, while it is under way.
+/// Dropping this reports how it ended, also when the runtime stops.
 pub(super) struct RunningBackgroundCall {
     pub(super) background_call: BackgroundCall,
     pub(super) running: Running,
