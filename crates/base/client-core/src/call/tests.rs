@@ -2,9 +2,11 @@
 
 use super::*;
 
+/// The time limit of one attempt.
 const MAX: Duration = Duration::from_secs(2);
 const DEADLINE: Duration = Duration::from_secs(10);
 
+/// One command for slot 5, with three nodes and a fake clock. The client believes that `a:1` serves the slot.
 struct Bench {
     now: Moment,
     begun: Moment,
