@@ -17,7 +17,7 @@ use crate::rng::Rng;
 const START: Index = Index(2);
 pub(crate) const ELECTION_TICKS: u32 = 10;
 
-/// What a run met.
+/// Counts what has happened in a run.
 #[derive(Default)]
 pub(crate) struct Tried {
     pub(crate) steps: u64,
@@ -46,7 +46,7 @@ pub(crate) struct Cluster {
     pub(crate) cut: (bool, bool),
     /// Whether this run removes leaders on purpose.
     pub(crate) removes_leaders: bool,
-    /// What `work` may be interrupted with: crashes in a hundred thousand.
+    /// The chance of a crash in the middle of `work`, in hundred thousandths.
     pub(crate) crash_while_working: u64,
 }
 
