@@ -1,4 +1,5 @@
-//! Every call of etcd's model, on a key space whose keys all belong to one lease.
+//! No call of etcd's data model allocates much more than its memory budget. The calls run on a key space
+//! whose keys all belong to one lease.
 
 use bytes::Bytes;
 use quorate_model_common::layout;

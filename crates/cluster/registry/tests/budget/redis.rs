@@ -1,4 +1,5 @@
-//! Every command of Redis on keys: alone, in a transaction and in a script.
+//! No Redis command on keys allocates much more than its memory budget: alone, in a transaction or in a script.
+//! Each runs with random arguments on a *subject*, a value that is large for that budget.
 
 use std::collections::{BTreeMap, BTreeSet};
 

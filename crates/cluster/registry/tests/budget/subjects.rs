@@ -1,4 +1,5 @@
-//! The large values on which Redis's commands run.
+//! The large values (*subjects*) on which Redis's commands run while their memory is measured. Each gets a test that no
+//! command allocates much more than its memory budget.
 
 use crate::entry::{DATA_BYTES, LIMITS};
 

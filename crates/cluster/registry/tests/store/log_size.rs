@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, SHARD, put};
 
 const OK: Outcome = Outcome::Done(Answer::Ok);
 
-/// Three stores, and the places of the leader and of the others.
+/// Three stores, and the indexes of the leader and of the followers.
 fn started() -> (Cluster, [usize; 3]) {
     let options = StoreOptions {
         low_space_bytes: 0,

@@ -1,5 +1,5 @@
 //! Tests of whole stores in one thread, without the simulator's faults. They include the scenarios PS of
-//! docs/internals/scenarios.md. `cluster` is the harness.
+//! docs/internals/scenarios.md. `cluster` is the harness, and `scene` a fixture of three stores on top of it.
 
 #![allow(clippy::unwrap_used, reason = "an error is a failed test, in helpers too")]
 

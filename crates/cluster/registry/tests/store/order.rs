@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, put};
 const OK: ClientOutcome = ClientOutcome::Done(Answer::Ok);
 const NEW: ClientOutcome = ClientOutcome::Done(Answer::Bulk(Bytes::from_static(b"new")));
 
-/// Three stores, and the place of the leader.
+/// Three stores, and the index of the leader.
 fn cluster() -> (Cluster, usize) {
     let mut cluster = Cluster::new(3, &StoreOptions::default());
     cluster.delivers_responses = true;

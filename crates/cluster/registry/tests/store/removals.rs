@@ -8,7 +8,7 @@ use crate::cluster::{Cluster, SHARD, put};
 
 const OK: Outcome = Outcome::Done(Answer::Ok);
 
-/// A leader takes a write while its log stands still, and is then to be removed. Returns its place, and that of the store
+/// A leader takes a write while its log is stalled and it is being removed. Returns its index, and that of the store
 /// that waits for the answer.
 fn removed_with_a_write() -> (Cluster, usize, usize) {
     let options = StoreOptions {
