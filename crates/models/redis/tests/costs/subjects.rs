@@ -1,4 +1,5 @@
-//! The values that the key `k` holds in the cases of `cases.txt`, and the histories of writes that produce them.
+//! Test data for the cost of commands (`table.rs`): the values that the key `k` holds in the cases of `cases.txt`, and
+//! the histories of writes that produce them.
 
 use super::shard::Shard;
 

@@ -2,6 +2,8 @@
 //!
 //! Each case of `cases.txt` runs at two sizes a factor of ten apart, after each history of its subjects, on new and on converted
 //! data. With `--nocapture` the counts are printed.
+//!
+//! A *subject* is a kind of value, and a *history* the writes and deletes that have produced it; see `subjects.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +17,10 @@ use super::shard::Shard;
 use super::subjects::{History, SIZES, SUBJECTS, Subject};
 use crate::redis::{line, peer::Redis};
 
-/// What ten times the elements may cost: a factor, and so much more. One more level of a tree fits into that.
+/// The allowed cost at ten times the elements, for a command that touches few: a factor, plus a constant. One more
+/// level of a tree fits into that.
 const FEW: (usize, Cost) = (2, Cost { rows: 4, bytes: 3000 });
+/// The same for a command that touches all elements.
 const ALL: (usize, Cost) = (16, Cost { rows: 0, bytes: 0 });
 /// What a history may cost, compared with a fresh key of that size. A removal may have to take a step of a renewal, or
 /// go down a stream's tree of gaps a few times for each queue.
