@@ -1,4 +1,7 @@
-//! Leaders follow their clients, and borders follow the traffic (M10 in `docs/internals/rules.md`).
+//! The controller moves leaders to their clients, and merges or splits shards by the traffic (M10 in
+//! `docs/internals/rules.md`). The tests run on the modelled cluster of `model.rs`.
+//!
+//! A *border* lies between two shards, and a command *crosses* it if it has keys on both sides.
 
 use std::collections::BTreeSet;
 
