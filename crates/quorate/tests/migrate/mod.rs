@@ -35,7 +35,8 @@ fn command(cluster: &Cluster, line: &str) -> Command {
     command
 }
 
-/// Runs it, and returns the counts and standard error.
+/// Runs the command, which must exit with `code`. Returns the counts that it prints as JSON, and its standard
+/// error.
 #[track_caller]
 fn run(cluster: &Cluster, line: &str, code: i32) -> (Value, String) {
     finish(command(cluster, line), code)

@@ -1,8 +1,8 @@
 //! Scenarios of docs/internals/scenarios.md on real processes, disks and sockets, with a proxy on every link
 //! (`support/proxy.rs`).
 //!
-//! Each row has two forms. The short one runs with all tests: a round of a second and a half, with as many kinds of
-//! faults. The full one has the numbers of the course that the scenario is from:
+//! Each scenario (*row*) has two forms. The short one runs with all tests: one round of a second and a half, with the
+//! same kinds of faults. The full one has the numbers of the course that it is from, MIT 6.5840 or TinyKV:
 //!
 //! ```text
 //! cargo test --release -p quorate --test nodes sockets:: -- --ignored --nocapture

@@ -7,6 +7,7 @@ fn first_slots(cluster: &Cluster) -> Vec<u16> {
     Vec::from_iter(shards(cluster, 0).iter().map(|shard| *shard.slots.start()))
 }
 
+/// The first slots of eight equal shards.
 fn eighths() -> Vec<u16> {
     Vec::from_iter((0..8).map(|nth| nth * 2048))
 }
