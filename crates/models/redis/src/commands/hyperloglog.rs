@@ -125,10 +125,9 @@ fn merge(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> D
     let (old, bytes) = open(keys, key)?.unzip();
     let mut sketch = sketch_or_empty(bytes.as_deref())?;
     if any_dense {
-        sketch.make_dense()?;
-    }
-    for (register, value) in united.into_iter().enumerate() {
-        if value > 0 {
+        sketch.set_dense(&united);
+    } else {
+        for (register, value) in united.into_iter().enumerate().filter(|(_, value)| *value > 0) {
             sketch.raise(register, value)?;
         }
     }

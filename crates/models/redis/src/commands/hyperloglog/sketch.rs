@@ -89,12 +89,10 @@ impl<'v> Sketch<'v> {
         }
     }
 
-    pub(super) fn make_dense(&mut self) -> Result<(), Failure> {
-        if !self.is_dense() {
-            self.registers = dense::pack(&self.registers()?).into();
-            self.header[ENCODING_AT] = DENSE;
-        }
-        Ok(())
+    /// Replaces all registers, in the dense encoding.
+    pub(super) fn set_dense(&mut self, registers: &[u8]) {
+        self.registers = dense::pack(registers).into();
+        self.header[ENCODING_AT] = DENSE;
     }
 
     /// Raises a register to `value`. Returns whether it has changed.
@@ -105,7 +103,7 @@ impl<'v> Sketch<'v> {
                 Raised::Yes => return Ok(true),
                 Raised::No => return Ok(false),
                 Raised::Damaged => return Err(DAMAGED),
-                Raised::DoesNotFit => self.make_dense()?,
+                Raised::DoesNotFit => self.set_dense(&self.registers()?),
             }
         }
         let is_higher = value > dense::get(&self.registers, register);
@@ -132,10 +130,14 @@ pub(super) fn estimate(registers: &[u8]) -> u64 {
     /// The largest value that an element gives a register.
     const LAST: usize = 51;
     const ALPHA: f64 = 0.721_347_520_444_481_7;
-    let mut with_value = [0u32; 64];
-    for value in registers {
-        with_value[usize::from(*value)] += 1;
+    // Neighbors often have the same value. With a table for each of four, one increment need not wait for the other.
+    let mut tables = [[0u32; 64]; 4];
+    for values in registers.as_chunks::<4>().0 {
+        for (table, value) in tables.iter_mut().zip(values) {
+            table[usize::from(value % 64)] += 1;
+        }
     }
+    let with_value: [u32; 64] = std::array::from_fn(|value| tables.iter().map(|table| table[value]).sum());
     let all = REGISTERS as f64;
     let mut sum = all * tau((all - f64::from(with_value[LAST])) / all);
     for count in with_value[1..LAST].iter().rev() {
