@@ -154,10 +154,15 @@ impl Member {
                 return true;
             };
             while start < end {
-                let shard = (env.shard_of)(start);
-                let border = (start..end)
-                    .find(|slot| (env.shard_of)(*slot) != shard)
-                    .unwrap_or(end);
+                // A shard's slots are consecutive, so a binary search finds the first one that it lacks.
+                let (shard, mut inside, mut border) = ((env.shard_of)(start), start, end);
+                while border - inside > 1 {
+                    let middle = inside.midpoint(border);
+                    match (env.shard_of)(middle) == shard {
+                        true => inside = middle,
+                        false => border = middle,
+                    }
+                }
                 parts.push(need.part_in(start..border));
                 start = border;
             }
