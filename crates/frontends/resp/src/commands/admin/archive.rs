@@ -24,8 +24,8 @@ use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
 const USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term> [<store>], ENDED <shard> <index> \
-     <term> <store>, OPEN <shard>, PAGE <shard> <view> <page>, CLOSE <shard> <view>, BEGIN, REACHED <milliseconds> \
+    "ERR usage: QUORATE ARCHIVE SHARDS, CONTROLLER, LOG <shard> <index> <term> [<nth store>], ENDED <shard> <index> \
+     <term> <nth store>, OPEN <shard>, PAGE <shard> <view> <page>, CLOSE <shard> <view>, BEGIN, REACHED <milliseconds> \
      or REPORT <report>, LIST, FORGET [<destination>]",
 );
 

@@ -21,10 +21,12 @@ use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
 const BACKUP_USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE BACKUP MOMENT 0, OPEN <slot>, PAGE <slot> <view> <page>, KEEP <slot> <view> or CLOSE <slot> <view>",
+    "ERR usage: QUORATE BACKUP MOMENT 0, OPEN <slot>, PAGE <slot> <view> <page>, KEEP <slot> <view>, \
+     CLOSE <slot> <view>, FUNCTIONS <slot>, COORDINATOR 0 or DONE 0",
 );
-const RESTORE_USAGE: Failure =
-    Failure::Fixed("ERR usage: QUORATE RESTORE FORGET <slot> or LOAD <slot> <records> [<records> ...]");
+const RESTORE_USAGE: Failure = Failure::Fixed(
+    "ERR usage: QUORATE RESTORE FORGET <slot>, LOAD <slot> <records> [<records> ...] or FUNCTIONS <slot> <dump> [<policy>]",
+);
 
 /// `QUORATE BACKUP MOMENT 0`, `OPEN slot`, `PAGE slot view page`, `KEEP slot view`, `CLOSE slot view`, `FUNCTIONS
 /// slot`, `DONE 0`.
