@@ -1,7 +1,10 @@
-//! What Redis's model needs of the store. This is no general interface: other models use [`crate::plugin`].
+//! What Redis's model needs of the store. A *model* gives the requests of a key space their meaning, while the store routes
+//! and replicates them. This is no general interface, and should not grow: other models use [`crate::plugin`].
 //!
-//! Redis's model runs scripts before they are proposed, locks keys for transactions
-//! across shards, lets clients wait for a key, and sends messages that must arrive before an answer. It implements:
+//! Redis's model runs scripts before they are proposed, locks keys for transactions across shards, lets clients wait for a
+//! key, and sends messages that must arrive before an answer. It implements the traits below, and all other names here
+//! are types and helpers for them. A *row* is a key-value pair of the engine, a *worker* one of a node's threads, and
+//! the *driver* the server or the simulator.
 //!
 //! | trait | how many there are | what it does |
 //! | --- | --- | --- |

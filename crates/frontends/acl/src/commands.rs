@@ -1,7 +1,10 @@
 //! The set of commands that an ACL selector allows: built from rules such as `+@read -get`, and described by
-//! them again. The *catalog* is the fixed list of Redis 7.0's commands. Two kinds of commands lie outside it.
-//! Unless a rule names them, they follow commands of the catalog: each of `OWN` follows its *counterpart*,
-//! and a *later* one (of a newer Redis or a module) is allowed if all its *peers* are.
+//! them again. The *catalog* is the fixed list of Redis 7.0's commands. Two kinds of commands lie outside it, and follow
+//! commands of the catalog unless a rule names them:
+//!
+//! - `OWN` pairs each command that Quorate adds with one *counterpart*, and it is allowed if that is.
+//! - `LATER` has the commands of a newer Redis or a module. Each is allowed if all its *peers* are, which are similar
+//!   commands of the catalog.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -47,12 +50,12 @@ impl Commands {
         }
         match (self.own.get(name), OWN.iter().find(|(own, _)| *own == name)) {
             (Some(allowed), _) => *allowed,
-            // This is how `-sentinel` forbids it.
+            // `+sentinel` does not grant a failover, so `-sentinel` leaves no entry for it, but one for `sentinel|master`.
             (None, _) if name == SENTINEL_FAILOVER && self.own.get("sentinel|master") == Some(&false) => {
                 false
             }
             (None, Some((_, counterpart))) => self.allow(counterpart, b""),
-            // No rule can name these, since older nodes could not read it.
+            // No rule can name the commands from here to `script|show`, since older nodes could not read such a rule.
             (None, None) if matches!(name, "ifunchanged" | "watchmark") => self.allow("watch", b""),
             (None, None) if name == "waitaof" => self.allow("wait", b""),
             (None, None) if name == "cluster|myshardid" => self.allow("cluster|myid", b""),
@@ -140,7 +143,7 @@ impl Commands {
         }
         for later in LATER.iter().filter(|later| later.command.is_in(category)) {
             match self.own.get_mut(later.command.name) {
-                // Left to its many peers, a module's command would be forbidden by a later rule about another type.
+                // A module's command has many peers. If it followed them, a following rule about any of their types would forbid it.
                 Some(own) if later.module.is_some() => *own = allowed,
                 _ => {
                     self.own.remove(later.command.name);

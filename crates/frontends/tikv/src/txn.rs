@@ -57,7 +57,10 @@ pub(crate) async fn prewrite(
     prewrite_keys(session, request, true).await
 }
 
-/// Prewrites, or commits in one phase. Unless it `may_have_committed`, a transaction conflicts with its own commit.
+/// Prewrites (locks the keys and stores their new values, the first phase of a commit), or commits in one phase.
+///
+/// If the transaction has committed already, the call succeeds with `may_have_committed`, and is a write conflict without.
+/// TinyKV has no one-phase commit, and passes false.
 pub(crate) async fn prewrite_keys(
     session: &Session,
     request: pb::PrewriteRequest,
@@ -118,7 +121,8 @@ pub(crate) async fn prewrite_keys(
     };
     let scope = Scope::new(session, Txn, request.context)?;
     let mut response = pb::PrewriteResponse::default();
-    // A call with more keys is divided among several entries.
+    // With a `max_commit_ts` of 0, `CommitInOnePhase` only prewrites, but accepts a transaction that has committed. A call
+    // with over `BATCH_KEYS_MAX` keys is divided among several entries, so it never commits in one phase.
     let call = if may_have_committed && prewrite.mutations.len() <= BATCH_KEYS_MAX {
         let max_commit_ts = nonzero(request.max_commit_ts).unwrap_or(u64::MAX);
         OrderedWrite::CommitInOnePhase(OnePhase {
