@@ -25,7 +25,7 @@ const BACKUP_USAGE: Failure = Failure::Fixed(
      CLOSE <slot> <view>, FUNCTIONS <slot>, COORDINATOR 0 or DONE 0",
 );
 const RESTORE_USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE RESTORE FORGET <slot>, LOAD <slot> <records> [<records> ...] or FUNCTIONS <slot> <dump> [<policy>]",
+    "ERR usage: QUORATE RESTORE FORGET <slot>, LOAD <slot> <records> [<records> ...] or FUNCTIONS <slot> <dump> [REPLACE]",
 );
 
 /// `QUORATE BACKUP MOMENT 0`, `OPEN slot`, `PAGE slot view page`, `KEEP slot view`, `CLOSE slot view`, `FUNCTIONS
