@@ -112,7 +112,7 @@ pub(super) const SECOND_PLACES: &[Mutant] = &[
         name: "marks-outlive-their-term",
         file: "crates/cluster/store/src/model/leading.rs",
         original: "let kept = `self.tenure.iter_mut()`.flat_map(",
-        replacement: "self.tenure.iter_mut().filter(|_| cause == Interruption::Shutdown)",
+        replacement: "{ let mut tenures = self.tenure.iter_mut(); if cause != Interruption::Shutdown { tenures.next(); } tenures }",
         ..MUTANTS[0]
     },
     Mutant {

@@ -156,12 +156,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "old-session-gets-an-owner",
-        breaks: "S7: after the switch an old id names other writes, so a repeat runs again",
+        breaks: "S7: an id from before sessions had owners names other writes, so a repeat runs again",
         suite: "sessions",
         check: "a repeat gets the first answer",
         file: "crates/frontends/resp/src/commands/once/mod.rs",
         original: "session_ids::identity(`client`, seq, lowest,",
-        replacement: "if ctx.node.knows(Feature::SessionOwners) { session_ids::owned_by(client, owner(ctx)?) } else { client }",
+        replacement: "session_ids::owned_by(client, owner(ctx)?)",
     },
     Mutant {
         area: "users",
