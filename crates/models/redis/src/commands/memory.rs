@@ -100,7 +100,7 @@ fn element_bytes(keys: &mut Keys<'_, '_>, key: &[u8], kind: Kind, samples: usize
         let mut lengths = members
             .samples(keys)
             .map(|pair| pair.map(|(member, value)| member.len() + value.len()));
-        estimate(members.len(), members.share_rows(), &mut lengths)
+        estimate(members.len(), !members.is_unpacked(), &mut lengths)
     };
     match kind {
         Kind::String => Ok(0),

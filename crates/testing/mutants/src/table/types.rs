@@ -209,7 +209,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         breaks: "a member that a spread collection already has is counted again",
         suite: "everything",
         check: "a collection has the rows that it counts",
-        file: "crates/models/redis/src/collections/members.rs",
+        file: "crates/models/redis/src/collections/members/mod.rs",
         original: "*count += `u64::from(before.is_none())`;",
         replacement: "1",
     },

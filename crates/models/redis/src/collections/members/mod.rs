@@ -9,10 +9,12 @@
 //! hash:6  2          ->  a bucket: all members of a range of hashes, each with its value
 //! ```
 //!
-//! A [`Rehash`] puts a prefix in front of these names.
+//! A [`Rehash`] puts a prefix in front of these names. `scan` reads members in order, and `random` picks them.
+
+mod random;
+mod scan;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use bytes::{Buf as _, Bytes};
 use quorate_proto::decode_pairs;
@@ -20,10 +22,10 @@ use quorate_storage::engine::EngineError;
 use siphasher::sip::SipHasher13;
 use smallvec::SmallVec;
 
-use super::buckets::{BUCKET, Bucket, Buckets};
+use super::buckets::{Bucket, Buckets};
 use super::common::{SMALL_BYTES_MAX, SMALL_ELEMENTS_MAX, begin_small, flattened, to_copy};
 use super::packed::Packed;
-use super::rehash::{POSITIONS, Rehash, after_position, width_of};
+use super::rehash::{POSITIONS, Rehash, after_position};
 use super::{Rows, split_encoding};
 use crate::keys::Keys;
 use crate::layout::malformed;
@@ -35,18 +37,6 @@ pub(super) use super::rehash::POSITION_BYTES;
 pub(super) const IN_KEY_BYTES_MAX: usize = 512;
 /// Must never change: row names depend on it.
 const HASH_KEY: [u8; 16] = *b"quorate/member/1";
-
-/// A scan page ends, even if it is empty, after a range of positions that should hold this many times the
-/// requested count. Redis does the same.
-const PAGE_REACH: u64 = 10;
-
-/// A random pick reads a window of positions that holds this many members on average.
-const MEMBERS_PER_WINDOW: u64 = 4;
-/// A window rarely holds more members than this. If it does, each of them is less likely to be picked.
-const PLACES_PER_WINDOW: u64 = 10;
-/// Limits on the work for one pick.
-const WINDOWS_TRIED: usize = 64;
-const WINDOW_ROWS_MAX: usize = 256;
 
 const IN_KEY: u8 = 0;
 const IN_VALUE: u8 = 1;
@@ -183,11 +173,6 @@ impl Members {
 
     fn has_buckets(&self) -> bool {
         matches!(self, Self::Large { buckets, .. } if buckets.count > 0)
-    }
-
-    /// Whether most members are in buckets.
-    pub(crate) fn share_rows(&self) -> bool {
-        matches!(self, Self::Large { buckets, .. } if buckets.prevail())
     }
 
     /// The bucket that has a member, or would have it.
@@ -483,192 +468,6 @@ impl Members {
         }
     }
 
-    /// All members, in scan order.
-    pub(crate) fn iter<'k>(
-        &'k self,
-        keys: &'k Keys<'_, '_>,
-    ) -> Box<dyn Iterator<Item = Result<Member, EngineError>> + 'k> {
-        match self {
-            Self::Small(members) => Box::new(members.iter().map(Ok)),
-            _ if self.has_buckets() => Box::new(one_by_one(self.positions(keys, 0))),
-            Self::Large { rows, rehash, .. } => {
-                let (mut scan, mut long) = (rehash.scan(rows, keys, 0..POSITIONS), Vec::new().into_iter());
-                Box::new(std::iter::from_fn(move || {
-                    while long.len() == 0 {
-                        let (mut rest, row) = match scan.next()? {
-                            Ok((_, pair)) => pair,
-                            Err(error) => return Some(Err(error)),
-                        };
-                        if rest.get_u8() == IN_KEY {
-                            return Some(Ok((rest, row)));
-                        }
-                        match members_of(row) {
-                            Ok(members) => long = members.into_iter(),
-                            Err(error) => return Some(Err(error)),
-                        }
-                    }
-                    long.next().map(Ok)
-                }))
-            }
-        }
-    }
-
-    /// Announces that all members will be read. See [`Rows::prefetch`].
-    pub(crate) fn prefetch(&self, keys: &Keys<'_, '_>) {
-        if let (
-            Self::Large {
-                rows, count, rehash, ..
-            },
-            true,
-        ) = (self, keys.spans_shards)
-        {
-            for [start, end] in rehash.name_ranges(0..POSITIONS) {
-                rows.prefetch(keys, &start, &end, *count);
-            }
-        }
-    }
-
-    /// All members, in an order that yields the first ones quickly even if the start of the scan order is
-    /// full of tombstones.
-    pub(crate) fn samples<'k>(
-        &'k self,
-        keys: &'k Keys<'_, '_>,
-    ) -> Box<dyn Iterator<Item = Result<Member, EngineError>> + 'k> {
-        Box::new(one_by_one(self.scattered(keys)))
-    }
-
-    /// Scans window by window, each as far as possible from the earlier ones.
-    fn scattered<'k>(&'k self, keys: &'k Keys<'_, '_>) -> Positions<'k> {
-        let windows = self
-            .rehash()
-            .map_or(1, |_| (self.len() / MEMBERS_PER_WINDOW).next_power_of_two());
-        Box::new((0..windows).flat_map(move |number| {
-            let start = number.reverse_bits() >> (u64::BITS - POSITIONS.ilog2());
-            self.scan(keys, start..start + POSITIONS / windows)
-        }))
-    }
-
-    /// Positions with their members, from a cursor on. All members of a small collection share one position.
-    pub(crate) fn positions<'k>(&self, keys: &'k Keys<'_, '_>, cursor: u64) -> Positions<'k> {
-        self.scan(keys, cursor..POSITIONS)
-    }
-
-    /// Lends each member from a cursor on to `visitor`, with its position and its value, for as long as that returns true.
-    /// This is faster than [`Self::positions`].
-    pub(crate) fn visit(
-        &self,
-        keys: &Keys<'_, '_>,
-        cursor: u64,
-        mut visitor: impl FnMut(u64, &[u8], &[u8]) -> Result<bool, EngineError>,
-    ) -> Result<(), EngineError> {
-        match self {
-            Self::Small(members) => members
-                .visit(|member, value| visitor(cursor, member, value))
-                .map(drop),
-            Self::Large {
-                rows,
-                rehash,
-                buckets,
-                ..
-            } => {
-                let positions = buckets.scan_start(cursor)..POSITIONS;
-                rehash.visit(rows, keys, positions, |at, rest, row| match rest {
-                    [BUCKET] => {
-                        let members = Packed::decode(Bytes::copy_from_slice(row))?.by_position(position);
-                        for (at, [member, value]) in members.into_iter().filter(|(at, _)| *at >= cursor) {
-                            if !visitor(at, &row[member], &row[value])? {
-                                return Ok(false);
-                            }
-                        }
-                        Ok(true)
-                    }
-                    _ if at < cursor => Ok(true),
-                    [IN_KEY, member @ ..] => visitor(at, member, row),
-                    _ => Packed::decode(Bytes::copy_from_slice(row))?
-                        .visit(|member, value| visitor(at, member, value)),
-                })
-            }
-        }
-    }
-
-    fn scan<'k>(&self, keys: &'k Keys<'_, '_>, positions: Range<u64>) -> Positions<'k> {
-        match self {
-            Self::Small(members) => {
-                Box::new(std::iter::once(Ok((positions.start, members.iter().collect()))))
-            }
-            Self::Large {
-                rows,
-                rehash,
-                buckets,
-                ..
-            } => {
-                let mut rows = rehash.scan(rows, keys, buckets.scan_start(positions.start)..positions.end);
-                let (mut bucket, mut in_bucket) = (Bytes::new(), Vec::new().into_iter());
-                Box::new(std::iter::from_fn(move || {
-                    loop {
-                        if let Some((at, places)) = in_bucket.find(|(at, _)| positions.contains(at)) {
-                            let [member, value] =
-                                <[Range<usize>; 2]>::map(places, |place| bucket.slice(place));
-                            return Some(Ok((at, [(member, value)].into())));
-                        }
-                        let (at, (mut rest, row)) = match rows.next()? {
-                            Ok(found) => found,
-                            Err(error) => return Some(Err(error)),
-                        };
-                        match rest.get_u8() {
-                            BUCKET => match Packed::decode(row.clone()) {
-                                Ok(members) => {
-                                    (bucket, in_bucket) = (row, members.by_position(position).into_iter())
-                                }
-                                Err(error) => return Some(Err(error)),
-                            },
-                            _ if at < positions.start => {}
-                            IN_KEY => return Some(Ok((at, [(rest, row)].into()))),
-                            _ => return Some(members_of(row).map(|members| (at, members.into()))),
-                        }
-                    }
-                }))
-            }
-        }
-    }
-
-    /// One page of a scan from `cursor`: the next cursor, which is 0 at the end, and about `count` members. A
-    /// member that exists throughout the scan is in one of the pages.
-    pub(crate) fn page(
-        &self,
-        keys: &Keys<'_, '_>,
-        cursor: u64,
-        count: usize,
-    ) -> Result<(u64, Vec<Member>), EngineError> {
-        let reach = PAGE_REACH.saturating_mul(count.max(1) as u64);
-        let end = self
-            .rehash()
-            .map_or(POSITIONS, |_| cursor.saturating_add(width_of(reach, self.len())));
-        let mut page = Vec::new();
-        let mut last = 0;
-        for found in self.scan(keys, cursor..end) {
-            let (position, members) = found?;
-            // Members with the same position stay together, because a cursor cannot point between them.
-            if page.len() >= count.max(1) && position != last {
-                return Ok((position, page));
-            }
-            last = position;
-            page.extend(members);
-        }
-        Ok((if end < POSITIONS { end } else { 0 }, page))
-    }
-
-    /// A random member; `None` if the collection is empty.
-    pub(crate) fn random(&self, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
-        match self {
-            Self::Small(members) => {
-                let at = keys.random.below(members.len() as u64) as usize;
-                Ok(members.iter().nth(at))
-            }
-            Self::Large { .. } => random(self, keys),
-        }
-    }
-
     /// A collection of these distinct members, small if they fit.
     fn of(keys: &mut Keys<'_, '_>, slot: u16, members: Vec<Member>) -> Result<Self, EngineError> {
         let bytes = |(member, value): &Member| member.len() + value.len();
@@ -698,52 +497,6 @@ impl Members {
             buckets: Buckets::default(),
         })
     }
-}
-
-/// Picks a member of a large collection.
-fn random(all: &Members, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
-    let count = all.len();
-    if let Some(member) = random_from(0, all, keys)? {
-        return Ok(Some(member));
-    }
-    // The members are crowded into few windows. If the others were removed in scan order, they fill the last positions evenly.
-    if keys.follows_redis_8_8() {
-        let first = all.positions(keys, 0).next().transpose()?;
-        if let Some(member) = random_from(first.map_or(0, |(position, _)| position), all, keys)? {
-            return Ok(Some(member));
-        }
-    }
-    let place = keys.random.below(count.min(WINDOW_ROWS_MAX as u64)) as usize;
-    let mut member = None;
-    for found in all.scattered(keys).take(place + 1) {
-        member = found?.1.pop();
-    }
-    Ok(member)
-}
-
-/// Rejection sampling: picks a window of the positions from `first` on and an index in it, until a member is there. Taking
-/// the first member after a random position would favor those after wide gaps, and SPOP would widen the gaps until each
-/// pick scans most tombstones. `None` if the members are too unevenly spread.
-fn random_from(first: u64, all: &Members, keys: &mut Keys<'_, '_>) -> Result<Option<Member>, EngineError> {
-    let count = all.len();
-    let windows = count.div_ceil(MEMBERS_PER_WINDOW).max(1);
-    let width = (POSITIONS - first).div_ceil(windows);
-    for _ in 0..WINDOWS_TRIED {
-        let start = first + keys.random.below(windows) * width;
-        let mut members = Vec::new();
-        for found in all.scan(keys, start..start + width).take(WINDOW_ROWS_MAX) {
-            members.extend(found?.1);
-        }
-        // The members beyond the limit would never be picked.
-        if members.len() >= WINDOW_ROWS_MAX && keys.follows_redis_8_8() {
-            break;
-        }
-        let places = PLACES_PER_WINDOW.min(count).max(members.len() as u64);
-        if let Some(member) = members.into_iter().nth(keys.random.below(places) as usize) {
-            return Ok(Some(member));
-        }
-    }
-    Ok(None)
 }
 
 pub(super) fn one_by_one(positions: Positions<'_>) -> impl Iterator<Item = Result<Member, EngineError>> {
