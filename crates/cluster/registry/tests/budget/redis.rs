@@ -458,6 +458,26 @@ fn a_lookup_in_a_bucket_holds_no_more_than_one_in_a_row() {
 }
 
 #[test]
+fn indexing_an_old_stream_does_not_hold_its_entries() {
+    let mut database = Database {
+        disk: Disk::default(),
+        generations: Generations::new(SPACE).with_level(EncodingLevel::First),
+        number: 0,
+        has_pending_entries: false,
+    };
+    for ms in 1..=2 * BUDGET.bytes / 2000 {
+        database.fill(&database.op_of(&commands_of(&format!("xadd k {ms}-0 f {ms:02000}")), false));
+    }
+    database.fill(&Op::BeginPacking);
+    let convert = Op::Convert {
+        database: 0,
+        key: "k".into(),
+    };
+    let applied = limits::with(&LIMITS, || database.apply(&convert, Some(BUDGET)));
+    assert!(matches!(applied.answer, Answer::Ok), "{:?}", applied.answer);
+}
+
+#[test]
 fn commands_that_keep_nothing_of_their_keys_take_any_number() {
     let mut database = Database::of(&SUBJECTS[0].cut_to(0), 0);
     let names = Vec::from_iter((0..200).map(|number| format!("{{k}}many{number}")));
