@@ -6,7 +6,7 @@
 
 use quorate::client::Reply;
 
-use crate::support::{Cluster, ask, ok};
+use crate::support::{Cluster, ask, ok, until};
 
 fn text(reply: Reply) -> String {
     match reply {
@@ -41,7 +41,13 @@ fn a_repeated_write_runs_once_through_every_node_and_after_they_were_killed() {
         ask(&mut client, &format!("ONCE {id} 3 ACK 3 INCR n")),
         Reply::Int(2)
     );
-    let forgotten = text(ask(&mut client, &format!("ONCE {id} 1 INCR n")));
+    // Leaders move after the restart. One that has not applied the ACK may still give the first answer.
+    let mut repeated = Reply::Int(1);
+    until("the first answer is forgotten", || {
+        repeated = ask(&mut client, &format!("ONCE {id} 1 INCR n"));
+        repeated != Reply::Int(1)
+    });
+    let forgotten = text(repeated);
     assert!(
         forgotten.starts_with("UNKNOWN the shard has forgotten"),
         "{forgotten}"
