@@ -1,0 +1,60 @@
+//! Bounds what one query holds, whatever it matches.
+
+use std::cell::Cell;
+
+use quorate_storage::claims;
+
+use crate::error::{Refusal, refuse};
+
+/// The most that a query may hold on a node, unless the node's limit for reads is lower.
+const BYTES_MAX: usize = 128 << 20;
+/// The least share of a shard, if the results of many go to one node.
+const SHARE_BYTES_MIN: usize = 2 << 20;
+/// The most operands that the stages after the first may evaluate. Nothing can interrupt them.
+const WORK_MAX: usize = 1 << 26;
+
+pub(crate) struct Memory {
+    bytes_max: usize,
+    /// What the node has granted so far.
+    granted: Cell<u64>,
+    work: Cell<usize>,
+}
+
+impl Memory {
+    /// The allowance of one among so many shards.
+    pub(crate) fn share_of(shards: usize) -> Self {
+        let node_max = claims::read_bytes_max().map_or(usize::MAX, |bytes| bytes as usize);
+        Self {
+            bytes_max: (BYTES_MAX / shards.max(1)).max(SHARE_BYTES_MIN).min(node_max),
+            granted: Cell::new(0),
+            work: Cell::new(0),
+        }
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Says that the query now holds so much.
+    pub(crate) fn check(&self, bytes: usize) -> Result<(), Refusal> {
+        if bytes > self.bytes_max {
+            refuse!(
+                "ERR the result takes more than {} KiB of memory; ask for fewer rows or fields, or read it with a cursor \
+                 and without sorting or grouping",
+                self.bytes_max >> 10
+            );
+        }
+        if bytes as u64 > self.granted.get() {
+            self.granted.set(claims::held(bytes as u64));
+        }
+        Ok(())
+    }
+
+    pub(super) fn spend_work(&self, operands: usize) -> Result<(), Refusal> {
+        self.work.set(self.work.get().saturating_add(operands));
+        if self.work.get() > WORK_MAX {
+            refuse!("ERR the steps after the first GROUPBY or SORTBY have too many rows and terms");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! One shard's part of an index, as a query sees it: from one snapshot, and without the documents that have expired.
+//!
+//! An expired document stays in the index until a log entry removes it. A query finds those by their postings of deadlines. It
+//! hides the keys that have expired, and indexes a hash whose fields have expired again, in memory (IX3).
+//!
+//! Codes such as IX3 name rules in `docs/internals/rules.md`.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_model_common::Txn;
+use quorate_model_common::layout::malformed;
+use quorate_storage::engine::{EngineError, View};
+
+use crate::entry::Entry;
+use crate::indexer::reindex;
+use crate::keyspace::Shard;
+use crate::query::Pattern;
+use crate::rows::{DEADLINE, ENTRY, GROUP_TOTALS, Id, Rows, end_of, ids_of, kept_part, whole_name};
+use crate::schema::Schema;
+use crate::totals::{self, Totals};
+use crate::vector::CodeCache;
+
+/// If more has expired and is not removed yet, a query waits for that.
+const EXPIRED_MAX: usize = 1 << 20;
+const REINDEXED_BYTES_MAX: usize = 16 << 20;
+
+/// After so many postings of a word that does not fit a pattern, it is quicker to seek the next word.
+const SKIP_AFTER: usize = 32;
+
+pub(crate) struct Index<'a> {
+    pub(crate) view: &'a dyn View,
+    pub(crate) shard: &'a Shard<'a>,
+    pub(crate) id: u64,
+    pub(crate) rows: Rows,
+    pub(crate) schema: &'a Schema,
+    pub(crate) codes: &'a CodeCache,
+    pub(crate) now_ms: u64,
+    /// Of the documents that have not expired.
+    pub(crate) totals: Totals,
+    /// As they are stored, each with its first slot.
+    pub(crate) groups: Vec<(u16, Totals)>,
+    /// The postings that were read whole to count them, by the names of their items.
+    pub(crate) counted: RefCell<BTreeMap<Vec<u8>, Vec<Id>>>,
+    own_ids: Range<Id>,
+    /// In order.
+    expired: Vec<Id>,
+}
+
+impl<'a> Index<'a> {
+    /// `None` if too many documents have expired. `overlay` is an empty transaction on the snapshot.
+    pub(crate) fn open<'v: 'a>(
+        overlay: &'a mut Txn<'v>,
+        shard: &'a Shard<'a>,
+        (id, schema): (u64, &'a Schema),
+        codes: &'a CodeCache,
+        now_ms: u64,
+    ) -> Result<Option<Self>, EngineError> {
+        let (rows, own_ids, mut due) = (Rows::new(shard.space, id), ids_of(&shard.slots), Vec::new());
+        let end = rows.at(&[&[DEADLINE][..], &now_ms.saturating_add(1).to_be_bytes()].concat());
+        overlay.visit(&rows.at(&[DEADLINE]), &end, &mut |row, _| {
+            due.extend(
+                Rows::split(row)
+                    .map(|(_, id)| id)
+                    .filter(|id| own_ids.contains(id)),
+            );
+            Ok(due.len() <= EXPIRED_MAX)
+        })?;
+        if due.len() > EXPIRED_MAX {
+            return Ok(None);
+        }
+        due.sort_unstable();
+        let (mut expired, mut lost) = (Vec::new(), Totals::default());
+        for id in due {
+            let row = entry_of(overlay, rows, id)?;
+            let entry = Entry::decode(&row)?;
+            if entry.head.deadline_ms <= now_ms {
+                expired.push(id);
+                lost = lost.plus(Totals::of(id, &entry, &row));
+            } else if overlay.memory_bytes() > REINDEXED_BYTES_MAX {
+                return Ok(None);
+            } else {
+                reindex(overlay, shard, (rows, schema), entry.key, now_ms)?;
+            }
+        }
+        let view: &dyn View = if overlay.is_empty() {
+            overlay.as_layer().0
+        } else {
+            overlay
+        };
+        let groups = totals::read(view, rows, GROUP_TOTALS, &shard.slots)?;
+        Ok(Some(Self {
+            view,
+            shard,
+            id,
+            rows,
+            schema,
+            codes,
+            now_ms,
+            totals: Totals::sum(&groups).minus(lost),
+            groups,
+            counted: RefCell::default(),
+            own_ids,
+            expired,
+        }))
+    }
+
+    /// Whether a document is in this shard, and has not expired.
+    pub(crate) fn is_visible(&self, id: Id) -> bool {
+        self.own_ids.contains(&id) && self.expired.binary_search(&id).is_err()
+    }
+
+    /// The entry of a document that a posting or a code names.
+    pub(crate) fn entry(&self, id: Id) -> Result<Bytes, EngineError> {
+        entry_of(self.view, self.rows, id)
+    }
+
+    /// The entries from this id on, also those of documents that could not be indexed.
+    pub(crate) fn entries(&self, from: Id) -> impl Iterator<Item = Result<(Id, Bytes), EngineError>> {
+        let [start, end] =
+            [from.max(self.own_ids.start), self.own_ids.end].map(|id| self.rows.of(&[ENTRY], id));
+        self.view.scan(&start, &end).filter_map(|pair| match pair {
+            Ok((row, entry)) => Rows::split(&row)
+                .filter(|(_, id)| self.is_visible(*id))
+                .map(|(_, id)| Ok((id, entry))),
+            Err(error) => Some(Err(error)),
+        })
+    }
+
+    /// Passes the documents that have an item to `take`, in order, while that returns true.
+    pub(crate) fn postings(&self, name: &[u8], mut take: impl FnMut(Id) -> bool) -> Result<(), EngineError> {
+        let [start, end] = [self.own_ids.start, self.own_ids.end].map(|id| self.rows.of(name, id));
+        self.postings_between(&start, &end, |_, id| take(id))
+    }
+
+    /// Like [`Self::postings`], for a range of rows. `take` also gets the [body](Rows::split) of each.
+    pub(crate) fn postings_between(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        mut take: impl FnMut(&[u8], Id) -> bool,
+    ) -> Result<(), EngineError> {
+        self.view.visit(start, end, &mut |row, _| {
+            let (body, id) = Rows::split(row).ok_or_else(|| malformed("posting of a search index"))?;
+            Ok(!self.is_visible(id) || take(body, id))
+        })
+    }
+
+    /// Like [`Self::postings`], for all items that may fit a pattern, in the order of their names. `take` gets no name for an
+    /// item that is too long to tell by its posting.
+    pub(crate) fn expansions(
+        &self,
+        pattern: &Pattern,
+        mut take: impl FnMut(Option<&[u8]>, Id) -> bool,
+    ) -> Result<(), EngineError> {
+        let start = self.rows.at(kept_part(&pattern.prefix));
+        let (end, mut next) = (end_of(&start), Some(start));
+        let (mut current, mut fits, mut passed) = (Vec::new(), false, 0);
+        while let Some(start) = next.take() {
+            self.postings_between(&start, &end, |body, id| {
+                if body != current {
+                    body.clone_into(&mut current);
+                    (fits, passed) = (whole_name(body).is_none_or(|name| pattern.matches(name)), 0);
+                }
+                if fits {
+                    return take(whole_name(body), id);
+                }
+                passed += 1;
+                next = (passed == SKIP_AFTER)
+                    .then(|| self.rows.at(&[body, &self.own_ids.end.to_be_bytes()].concat()));
+                next.is_none()
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn entry_of(view: &dyn View, rows: Rows, id: Id) -> Result<Bytes, EngineError> {
+    view.get(&rows.of(&[ENTRY], id))?
+        .ok_or_else(|| malformed("posting without the entry of its document"))
+}
