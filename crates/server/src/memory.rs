@@ -76,6 +76,16 @@ pub(crate) fn account(directory: &Path) -> Arc<Account> {
     )
 }
 
+/// The most that the codes of vectors take. Only a node with such indexes uses any of it.
+pub(crate) fn for_vector_codes() -> usize {
+    (usable_bytes() / 10) as usize
+}
+
+/// The most that the cursors of aggregations take.
+pub(crate) fn for_cursors() -> usize {
+    (usable_bytes() / 32).min(256 << 20) as usize
+}
+
 /// The most that the cache may have: what the reserve, the working memory, the memtables and the log leave.
 pub(crate) fn for_cache(usable_bytes: u64) -> u64 {
     let others = reserve(usable_bytes)

@@ -392,6 +392,7 @@ impl Reactor {
         quorate_worker::tick(self, &unsent)?;
         self.expire_client_lists()?;
         self.monitors_tick()?;
+        self.view.view().cursors.expire(self.times.wall_ms);
         self.view
             .view()
             .diagnosis

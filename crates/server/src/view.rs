@@ -129,6 +129,7 @@ impl ViewKeeper {
                 connections_max: config.connections_max as u64,
             },
             diagnosis: Default::default(),
+            cursors: quorate_resp::SearchCursors::new(crate::memory::for_cursors()),
             secret: 0,
             settings: Findings::default(),
             access: Access {

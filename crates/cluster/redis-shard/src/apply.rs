@@ -12,6 +12,7 @@
 use bytes::Bytes;
 use quorate_model_redis::watches::{Hidden, Lookups};
 use quorate_model_redis::{self as kv, EntryTime, FutureGarbage, Generations, Keys};
+use quorate_model_search::tasks;
 use quorate_proto::{Answer, Command, Feature, Finish, Op, Publication, Ran};
 use quorate_raft::Role;
 use quorate_storage::engine::EngineError;
@@ -21,6 +22,7 @@ use quorate_store::redis_hooks::{Execution, ModelNotes, ShardState, WorkingShard
 use crate::databases::copying;
 use crate::execution::Execute as _;
 use crate::expiry::pace::Swept;
+use crate::indexing::with_shard;
 use crate::notes::{Note, Notes};
 use crate::participant::prepared;
 use crate::pubsub::Outbox;
@@ -72,6 +74,11 @@ impl Redis {
             Op::CountKeys => {
                 let slots = descriptor.span.slots();
                 kv::key_stats::step(txn, descriptor.spaces(), slots, kv::key_stats::STEP_ROWS)?;
+            }
+            Op::IndexStep { fills } if !batch.is_ahead => {
+                with_shard(descriptor, |shard| {
+                    tasks::step(txn, shard, *fills, tasks::STEP_ROWS)
+                })?;
             }
             Op::MoveDatabase { database, rows } => copying::apply_step(batch, descriptor, *database, *rows)?,
             Op::Ran(ran) => return self.apply_effects(batch, descriptor, ran),

@@ -6,7 +6,7 @@
 //! 2. It has the store look the command up in its exactly-once session. A duplicate does not run (S4).
 //! 3. It lets the caller apply the operation, and the store records the answer.
 //! 4. It repeats the changes in the copy of a database that is moving to a dedicated shard (I2).
-//! 5. It lists the changed keys for clients that cache them (E6).
+//! 5. It lists the changed keys for clients that cache them (E6), and the changed rows for search indexes (IX1).
 //!
 //! Committed entries come here through `shard`. Those include the effects of scripts and gathered pipelines (`Op::Ran`), and of a
 //! coordinator's batches (`Op::Finish`). A `scripts::run_round` also executes its writes before they are proposed, and keeps only the rows.
@@ -40,11 +40,12 @@ pub(crate) trait Execute {
 
     /// Executes a command at the shard's time `stamp_ms`. `apply` carries out the operation itself.
     ///
-    /// Returns the outcome, and the changed keys if they are tracked. `None` stands for all keys.
+    /// Returns the outcome, and the changed keys if they are tracked. `None` stands for all keys. `written` receives the changed rows.
     fn execute(
         &mut self,
         stamp_ms: u64,
         command: &Command,
+        written: Option<&mut Vec<Bytes>>,
         apply: impl FnMut(&mut Self, &Command) -> Result<Answer, EngineError>,
     ) -> Result<(Outcome, Option<Vec<Bytes>>), EngineError>;
 }
@@ -68,6 +69,7 @@ impl Execute for Execution<'_> {
         &mut self,
         stamp_ms: u64,
         command: &Command,
+        written: Option<&mut Vec<Bytes>>,
         mut apply: impl FnMut(&mut Self, &Command) -> Result<Answer, EngineError>,
     ) -> Result<(Outcome, Option<Vec<Bytes>>), EngineError> {
         let mirror = match action_for(self, &command.op)? {
@@ -89,8 +91,8 @@ impl Execute for Execution<'_> {
             self.notes().list.push(Note::Answered(run.seed));
         }
         let (flushes, spilled_bytes) = (self.flushes(), self.txn.spilled_bytes());
-        let journal = (self.notifications.tracks_keys || has_converted || mirror.is_some())
-            .then(|| self.txn.begin_journal());
+        let lists_keys = self.notifications.tracks_keys || has_converted || mirror.is_some();
+        let journal = (lists_keys || written.is_some()).then(|| self.txn.begin_journal());
         let outcome = match &command.op {
             Op::Each(pairs) => once_per_key(self, stamp_ms, command, pairs, apply)?,
             _ => self.once(stamp_ms, command, |state| apply(state, command))?,
@@ -103,7 +105,15 @@ impl Execute for Execution<'_> {
             let has_spilled = self.txn.spilled_bytes() != spilled_bytes;
             mirror.repeat(&mut self.txn, written, has_spilled)?;
         }
-        let changed = changed_keys(self, &command.op, journal)?;
+        let rows = self.txn.end_journal(journal);
+        let changed = if lists_keys {
+            changed_keys(self, &command.op, &rows)?
+        } else {
+            None
+        };
+        if let Some(written) = written {
+            *written = rows;
+        }
         Ok((outcome, changed.filter(|_| self.flushes() == flushes)))
     }
 }
@@ -145,14 +155,13 @@ fn once_per_key<'a>(
     })
 }
 
-/// Ends the journal of a command's rows, and returns their keys. `None` stands for all keys.
+/// The keys of the rows that a command has written. `None` stands for all keys.
 #[cold]
 fn changed_keys(
     state: &mut Execution<'_>,
     op: &Op,
-    journal: usize,
+    rows: &[Bytes],
 ) -> Result<Option<Vec<Bytes>>, EngineError> {
-    let rows = state.txn.end_journal(journal);
     // These operations change how keys are stored, not their values.
     if matches!(op, Op::Convert { .. } | Op::MoveDatabase { .. }) {
         return Ok(Some(Vec::new()));
@@ -167,6 +176,6 @@ fn changed_keys(
             |note: &Note| matches!(note, Note::Hidden(Hidden::Converted(row)) if rows.contains(row));
         notes.list.retain(|note| !is_outdated(note));
     }
-    let keys = kv::changed_keys(&state.txn, state.descriptor.sessions, &rows)?;
+    let keys = kv::changed_keys(&state.txn, state.descriptor.sessions, rows)?;
     Ok(keys.filter(|keys| keys.len() <= TRACKED_KEYS_MAX))
 }

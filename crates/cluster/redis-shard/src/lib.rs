@@ -22,6 +22,7 @@
 //! | `participant` | locks and two-phase commit for cross-shard transactions |
 //! | `coordinator`, `two_phase` | the coordinator of those transactions, and its answers |
 //! | `databases` | moving a database to a shard of its own |
+//! | `indexing` | keeping search indexes in step with the keys |
 //! | `conversion`, `counting` | migrating large keys from older encodings; building the key statistics |
 //! | `offline` | reading a shard that no replica serves |
 //!
@@ -37,6 +38,7 @@ mod demand;
 mod driver;
 mod execution;
 mod expiry;
+mod indexing;
 mod messages;
 mod model;
 mod notes;

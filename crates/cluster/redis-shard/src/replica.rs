@@ -16,6 +16,7 @@ use crate::conversion::Conversion;
 use crate::counting::Counting;
 use crate::databases::copying::Moving;
 use crate::expiry::state::Expiry;
+use crate::indexing::Indexing;
 use crate::pubsub::unknown_through;
 use crate::sequencer::Sequencer;
 
@@ -28,6 +29,7 @@ pub(crate) struct Redis {
     pub(crate) conversion: Conversion,
     pub(crate) removals: Removals,
     pub(crate) counting: Counting,
+    pub(crate) indexing: Indexing,
     pub(crate) moving: Moving,
     pub(crate) sequencer: Sequencer,
     /// No applied entry after this one has published anything.
@@ -59,6 +61,7 @@ impl Redis {
             conversion: Conversion::default(),
             removals: Removals::default(),
             counting: Counting::default(),
+            indexing: Indexing::default(),
             moving: Moving::default(),
             sequencer: Sequencer::default(),
             last_published: unknown_through(descriptor, applied),
@@ -69,11 +72,13 @@ impl Redis {
     pub(crate) fn snapshot_installed(&mut self, descriptor: &Descriptor, applied: Applied) {
         self.last_published = unknown_through(descriptor, applied);
         self.generations = Generations::new(descriptor.space);
+        self.indexing.forget();
         self.sequencer.forget_watches();
     }
 
     pub(crate) fn forget_cached(&mut self, descriptor: &Descriptor) {
         self.generations = Generations::new(descriptor.sessions);
+        self.indexing.forget();
     }
 
     /// Whether the leader has yet to confirm that no key has an old encoding.
@@ -84,6 +89,7 @@ impl Redis {
     pub(crate) fn proposals_failed(&mut self) {
         self.expiry.proposals_failed();
         self.counting = Counting::default();
+        self.indexing.proposals_failed();
         self.moving = Moving::default();
         self.removals.keys.clear();
         self.conversion = Conversion::default();

@@ -7,6 +7,7 @@
 use quorate_model_common::{Spaces, Txn};
 use quorate_model_redis::dedicated::{MoveState, staging};
 use quorate_model_redis::{self as kv, Generations, ReadTime, backup, database_ranges, dedicated, key_stats};
+use quorate_model_search as search;
 use quorate_proto::CommandError;
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
@@ -21,6 +22,8 @@ pub(crate) const KINDS: RowKinds = RowKinds {
         kv::element_range,
         kv::garbage_range,
         key_stats::slot_counts_range,
+        kv::catalog_range,
+        kv::index_range,
     ],
     own: &[
         kv::generations_range,
@@ -41,7 +44,7 @@ pub(crate) const KINDS: RowKinds = RowKinds {
     ],
 };
 
-/// The data of a shard. In a space that other shards use too, the index of deadlines has their keys between its own.
+/// The data of a shard. In a space that other shards use too, the index of deadlines and the search indexes have their rows between its own.
 pub(crate) fn data(spaces: Spaces) -> Vec<Garbage> {
     let space = spaces.data;
     let Some((start, end)) = spaces.only else {
@@ -53,8 +56,14 @@ pub(crate) fn data(spaces: Spaces) -> Vec<Garbage> {
         spans: vec![Span::from_slots(start..end)],
         address_of: |row| kv::split_expiry_key(row).map(|(_, key)| Address::hashed(&key)),
     };
+    let indexes = Garbage::Scattered {
+        space,
+        range: kv::index_range(space),
+        spans: vec![Span::from_slots(start..end)],
+        address_of: |row| search::slot_of_row(row).map(Address::from_slot),
+    };
     let by_slot = kv::slot_ranges(space, start, end).map(|range| Garbage::Keys(space, range));
-    by_slot.into_iter().chain([deadlines]).collect()
+    by_slot.into_iter().chain([deadlines, indexes]).collect()
 }
 
 pub(crate) fn sized_ranges(descriptor: &Descriptor) -> KeyRanges {
@@ -108,7 +117,7 @@ fn is_staged(view: &dyn View, spaces: Spaces, database: u8) -> Result<bool, Engi
 }
 
 /// Gives the new shard of a split its generation counter (which numbers large collections), and its database or its key
-/// statistics.
+/// statistics and search indexes.
 pub(crate) fn split(txn: &mut Txn<'_>, parent: &Descriptor, child: &Descriptor) -> Result<(), EngineError> {
     if let Some(database) = child.span.database() {
         match is_staged(txn, parent.spaces(), database)? {
@@ -120,6 +129,7 @@ pub(crate) fn split(txn: &mut Txn<'_>, parent: &Descriptor, child: &Descriptor) 
     Generations::new(parent.sessions).copy_to(txn, child.sessions)?;
     if child.span.as_unsplittable().is_none() {
         key_stats::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
+        search::split(txn, parent.space, &parent.span.slots(), child.span.first_slot())?;
     }
     Ok(())
 }
@@ -130,6 +140,7 @@ pub(crate) fn merge(
     merged: &Descriptor,
 ) -> Result<(), EngineError> {
     key_stats::merge(txn, merged.spaces(), &left.span.slots(), &right.span.slots())?;
+    search::merge(txn, merged.space, &merged.span.slots(), right.span.first_slot())?;
     Generations::new(merged.sessions).merge(txn, &mut Generations::new(right.sessions))
 }
 

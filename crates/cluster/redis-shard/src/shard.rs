@@ -51,9 +51,19 @@ impl ShardModel for Redis {
         shard: &mut WorkingShard<'_>,
         command: &Command,
     ) -> Result<(Outcome, Option<Vec<Bytes>>), EngineError> {
-        execution.execute(shard.applied().stamp_ms, command, |state, command| {
+        // Only a cross-shard transaction creates an index.
+        let may_index = !self.indexing.has_no_index() || matches!(command.op, Op::Finish(_));
+        let mut written = (may_index && !execution.is_ahead).then(Vec::new);
+        let (stamp_ms, flushes) = (shard.applied().stamp_ms, execution.flushes());
+        let executed = execution.execute(stamp_ms, command, written.as_mut(), |state, command| {
             self.apply(state, shard, command)
-        })
+        })?;
+        if let Some(written) = written {
+            let has_flushed = execution.flushes() != flushes;
+            self.indexing
+                .follow(&mut execution.txn, shard.descriptor(), written, has_flushed)?;
+        }
+        Ok(executed)
     }
 
     fn end_run(&self, txn: &mut Txn<'_>, spaces: Spaces) -> Result<(), EngineError> {
@@ -262,6 +272,9 @@ impl ShardModel for Redis {
                 if shard.takes_requests() && (!is_applied || self.has_sweep_backlog()) {
                     output.writes = self.further_sweeps(io, shard, times.wall_ms)?;
                 }
+                if shard.takes_requests() && self.indexing.is_filling() {
+                    output.writes.extend(self.indexing.next_step(io, shard)?);
+                }
             }
             Occasion::Tick(tick) => output.writes = self.sweeps(io, shard, tick)?,
         }
@@ -286,7 +299,9 @@ impl ShardModel for Redis {
             may_release: self.sequencer.may_release(),
             may_have_locks: !self.sequencer.locks.is_open(term),
             has_blocked: self.sequencer.has_blocked(),
-            awaits_entries: self.sequencer.has_inheritance() || self.has_sweep_backlog(),
+            awaits_entries: self.sequencer.has_inheritance()
+                || self.has_sweep_backlog()
+                || self.indexing.is_filling(),
         }
     }
 

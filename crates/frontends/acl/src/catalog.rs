@@ -37,7 +37,7 @@ pub const CATEGORIES: [&str; 21] = [
 ];
 
 /// The categories of Redis 8's modules. A rule that names one is stored as a rule for each of its commands.
-pub const MODULE_CATEGORIES: [&str; 2] = ["json", "bloom"];
+pub const MODULE_CATEGORIES: [&str; 3] = ["json", "bloom", "search"];
 
 /// The bits of the categories from `set` to `stream`, each of which is a data type.
 const DATA_TYPES: u32 = (1 << 12) - (1 << 3);
@@ -133,6 +133,8 @@ pub(crate) struct Later {
     pub(crate) peers: Vec<usize>,
     /// Its entry of [`MODULE_CATEGORIES`], if any.
     pub(crate) module: Option<&'static str>,
+    /// The cluster version that brought it.
+    pub(crate) version: u16,
 }
 
 fn is_later(spec: &Spec) -> bool {
@@ -155,6 +157,7 @@ pub(crate) static LATER: LazyLock<Vec<Later>> = LazyLock::new(|| {
             command,
             peers,
             module,
+            version: spec.added.version(),
         }
     };
     commands::all()

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::catalog;
 use crate::password::{Digest, SlowHash};
 
 /// Limits of one command. Rules are applied on a thread that serves clients, and each password needs a slow hash.
@@ -134,6 +135,25 @@ impl Rules {
             rules,
             salt: None,
         })
+    }
+
+    /// The cluster version from which all nodes know the commands that the rules name, and so can read them.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        let words = self
+            .rules
+            .iter()
+            .flat_map(|rule| rule.text.split(|byte| b" ()".contains(byte)));
+        let names = words.filter_map(|word| word.strip_prefix(b"+").or_else(|| word.strip_prefix(b"-")));
+        let command = |name: &[u8]| match name.strip_prefix(b"@") {
+            Some(category) => catalog::later(catalog::of_module(category)?.next()?.as_bytes()),
+            None => catalog::later(name),
+        };
+        names
+            .filter_map(command)
+            .map(|later| later.version)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Hashes the passwords with a function of the user's name and the digest. Must be called before the rules are

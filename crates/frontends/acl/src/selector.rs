@@ -182,18 +182,25 @@ impl Selector {
 
     /// Whether a single pattern of the form `prefix*` covers all keys in `[start, end)`.
     pub(crate) fn covers(&self, start: &[u8], end: &[u8], needed: Rights) -> bool {
-        let has_all = |(pattern, rights): &(Vec<u8>, Rights)| {
-            let Some(prefix) = pattern.strip_suffix(b"*") else {
-                return false;
-            };
+        self.prefixes(needed).any(|prefix| {
             let ends_within = match prefix.iter().rposition(|byte| *byte < u8::MAX) {
                 Some(last) => !end.is_empty() && *end <= *[&prefix[..last], &[prefix[last] + 1]].concat(),
                 None => true,
             };
-            let is_literal = !prefix.iter().any(|byte| br"*?[\".contains(byte));
-            rights.cover(needed) && is_literal && start.starts_with(prefix) && ends_within
-        };
-        self.keys.as_ref().is_none_or(|keys| keys.iter().any(has_all))
+            start.starts_with(prefix) && ends_within
+        })
+    }
+
+    /// The prefixes of the patterns of the form `prefix*` that have these rights.
+    pub(crate) fn prefixes(&self, needed: Rights) -> impl Iterator<Item = &[u8]> {
+        let patterns = self
+            .keys
+            .iter()
+            .flatten()
+            .filter(move |(_, rights)| rights.cover(needed));
+        let prefixes = patterns.filter_map(|(pattern, _)| pattern.strip_suffix(b"*"));
+        let literal = prefixes.filter(|prefix| !prefix.iter().any(|byte| br"*?[\".contains(byte)));
+        literal.chain(self.keys.is_none().then_some(&[][..]))
     }
 
     pub(crate) fn authorize(&self, request: &CheckedCommand<'_>) -> Result<(), Denial> {

@@ -216,6 +216,15 @@ impl User {
         selectors.any(|selector| selector.writes_all_keys() && selector.authorize(request).is_ok())
     }
 
+    /// The prefixes on all of whose keys the user may run a command.
+    pub fn prefixes(&self, request: &CheckedCommand<'_>, needed: Rights) -> impl Iterator<Item = &[u8]> {
+        let selectors = self
+            .selectors
+            .iter()
+            .filter(|selector| selector.authorize(request).is_ok());
+        selectors.flat_map(move |selector| selector.prefixes(needed))
+    }
+
     /// Whether the user may run a command on all keys in `[start, end)`. An empty `end` is unbounded.
     #[must_use]
     pub fn may_use_range(

@@ -10,7 +10,7 @@ use crate::command_stats::CommandCounters;
 use crate::histogram::Histogram;
 
 /// Redis's groups of commands.
-const FAMILIES: [&str; 18] = [
+const FAMILIES: [&str; 19] = [
     "server",
     "bitmap",
     "cluster",
@@ -29,6 +29,7 @@ const FAMILIES: [&str; 18] = [
     "transactions",
     "json",
     "bloom",
+    "search",
 ];
 const ACCESSES: [&str; 3] = ["read", "write", "other"];
 /// The capacity that an idle session (a connection's state) keeps for answered commands.

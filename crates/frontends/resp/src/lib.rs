@@ -40,6 +40,7 @@ pub use commands::ordered;
 pub use commands::pubsub::{Message, describe_audience};
 pub use commands::scripts::caller::Caller;
 pub use commands::scripts::node_calls::ScriptNode;
+pub use commands::search::SearchCursors;
 pub use commands::server::command_info::manual::{ArgumentHelp, CommandHelp, manual};
 pub use commands::tracking::{Invalidation, Redirect, TrackingPendingAction};
 pub use connection::context::{

@@ -107,6 +107,7 @@ pub fn apply_to(shard: &mut Keys<'_, '_>, op: &Op) -> Result<Answer, EngineError
         Op::Settle { .. } | Op::SettleAt(_) => Ok(Answer::NeverRuns),
         Op::Flush
         | Op::CountKeys
+        | Op::IndexStep { .. }
         | Op::MoveDatabase { .. }
         | Op::Noop
         | Op::ExpireSessions { .. }

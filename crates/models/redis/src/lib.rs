@@ -22,6 +22,7 @@
 //! | `collections` | lists, sets, sorted sets, hashes and streams |
 //! | `json`, `bloom` | JSON documents; Bloom filters |
 //! | `encodings`, `key_stats`, `gc` | conversion of old encodings; key counts; garbage collection |
+//! | `documents` | hashes and JSON documents as search indexes read them |
 //! | `ops` | basic operations, such as SET, INCR and EXPIRE |
 //! | `commands` | the declaration and the implementation of each command |
 //! | `apply`, `query` | the entry points for writes and reads |
@@ -44,12 +45,14 @@
 //! 'e' space:u32 slot:u16 generation:u64 name  ->  an element of a large collection, or a chunk of a long string
 //! 'g' space:u32 slot:u16 generation:u64       ->  garbage marker: the name of the first row that is left
 //! 'h' space:u32 slot:u16 [0]            ->  the key count of the slot [of the shard that begins there]
+//! 'i' space:u32 slot:u16 ...            ->  the search indexes of the shard that begins there (`quorate_model_search`)
 //! 'n' space:u32                         ->  the last generation that was given out
 //! 'n' space:u32 'f'                     ->  how far large keys are converted to the new encodings
 //! 'n' space:u32 'm'                     ->  the database that is moving to a dedicated shard, or 0
 //! 'p' space:u32                         ->  the prepared writes of a cross-shard batch
 //! 's' space:u32                         ->  totals of the session table
 //! 's' space:u32 client:u128             ->  lowest sequence number still needed, the stored answers
+//! 't' space:u32 index:u64 ...           ->  a row of a search index; it names its slot near its end
 //! 'w' space:u32 client:u128 seq:u64 position:u32  ->  fingerprint slot answer
 //! 'x' space:u32 deadline_ms:u64 key     ->  (empty)
 //! ```
@@ -80,6 +83,7 @@ mod collections;
 pub mod commands;
 pub mod cross_shard;
 pub mod dedicated;
+mod documents;
 pub mod encodings;
 mod error;
 mod gc;
@@ -107,6 +111,7 @@ pub use changed_keys::changed_keys;
 pub use collections::{check_pages, check_tree};
 pub use commands::{Part, part};
 pub use counts::KeyCounts;
+pub use documents::Documents;
 pub use gc::cursor::SweepCursor;
 pub use gc::databases::{database_sweeps, first_database_deadline};
 pub use gc::elements::element_sweeps;
@@ -122,10 +127,10 @@ pub use layout::unsharded::ranges as database_ranges;
 pub use layout::value::{Kind, Stored};
 pub use layout::walk::EncodingLevel;
 pub use layout::{
-    DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, VALUE_BYTES_MAX, answer_range, control_key, control_range,
-    data_key, data_range, element_range, expiry_key, expiry_range, garbage_range, generations_range,
-    own_elements, own_keys, scan_position, session_range, slot_of, slot_of_data_key, slot_ranges,
-    split_expiry_key,
+    DATABASES_SLOT, KEY_BYTES_MAX, Space, Spaces, VALUE_BYTES_MAX, answer_range, catalog_range, control_key,
+    control_range, data_key, data_range, element_range, expiry_key, expiry_range, garbage_range,
+    generations_range, index_range, key_of_row, own_elements, own_keys, scan_position, session_range,
+    slot_of, slot_of_data_key, slot_ranges, split_expiry_key,
 };
 pub use ops::resolve;
 pub use preload::preload;

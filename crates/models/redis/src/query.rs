@@ -113,7 +113,9 @@ pub fn query_counting(
         | Query::Oracle(_)
         | Query::LockWait(_) => Ok(Read::Answer(Answer::Error(CommandError::NotController))),
         // The store answers these from a view that it keeps open.
-        Query::Rest(_) | Query::Backup(_) | Query::Archive(_) => Ok(Read::Answer(Answer::Nil)),
+        Query::Rest(_) | Query::Backup(_) | Query::Archive(_) | Query::Search(_) => {
+            Ok(Read::Answer(Answer::Nil))
+        }
         // These belong to the ordered data model.
         Query::Ordered(_) | Query::Opaque(_) | Query::RawBackup { .. } => Ok(Read::Answer(Answer::Nil)),
         // The leader answers these from what it keeps in memory.

@@ -179,6 +179,7 @@ impl Model {
             | Op::Run(_)
             | Op::RunIn(_)
             | Op::CountKeys
+            | Op::IndexStep { .. }
             | Op::MoveDatabase { .. }
             | Op::FlushDatabases
             | Op::Load { .. }

@@ -432,6 +432,7 @@ fn op(of: &Op) -> String {
             ran.changes.len(),
             ran.publications.len()
         ),
+        Op::IndexStep { .. } => "(search indexes are filled or removed)".to_owned(),
         Op::CountKeys => "(keys are counted)".to_owned(),
         Op::MoveDatabase { database, .. } => {
             format!("(database {database} is copied for a shard of its own)")

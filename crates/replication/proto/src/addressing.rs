@@ -139,6 +139,7 @@ pub fn slot_of_query(query: &Query) -> Option<u16> {
         Query::ScanIn(scan) | Query::Listing { page: scan, .. } if scan.database == 0 => Some(scan.from.slot),
         Query::RunIn(_) | Query::ScanIn(_) | Query::Listing { .. } => Some(DATABASES_SLOT),
         Query::Rest(rest) => Some(rest.slot),
+        Query::Search(search) => Some(search.slot),
         Query::Wait(wait) if wait.database > 0 => Some(DATABASES_SLOT),
         Query::Leave { slot, .. } => Some(*slot),
         Query::Backup(backup) => Some(backup.slot),
@@ -166,6 +167,7 @@ pub fn keys_of_query(query: &Query) -> &[Bytes] {
         Query::Scan { .. }
         | Query::ScanIn(_)
         | Query::Listing { .. }
+        | Query::Search(_)
         | Query::Rest(_)
         | Query::Backup(_)
         | Query::Ordered(_)

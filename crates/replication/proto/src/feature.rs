@@ -16,7 +16,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 19;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 22;
+pub const CLUSTER_VERSION_MAX: u16 = 23;
 
 /// A feature that requires a cluster version above [`CLUSTER_VERSION_MIN`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,6 +43,8 @@ pub enum Feature {
     AlwaysAtomic,
     /// Large lists and streams have many elements in each row, as have the sets, sorted sets and hashes that one command makes.
     PackedElements,
+    /// Search indexes: their rows, the steps that fill them, their queries, and ACL rules that name their commands.
+    Search,
 }
 
 impl Feature {
@@ -57,6 +59,7 @@ impl Feature {
             | Self::VersionOverhead
             | Self::AlwaysAtomic => 21,
             Self::PackedElements => 22,
+            Self::Search => 23,
         }
     }
 }

@@ -49,11 +49,13 @@ pub enum Format {
     Budgets = 20,
     /// The conversion of lists and streams to rows of many elements.
     PackedElements = 22,
+    /// The steps that fill and remove search indexes.
+    Search = 23,
 }
 
 impl Format {
     /// The newest format that this build reads.
-    pub const NEWEST: Self = Self::PackedElements;
+    pub const NEWEST: Self = Self::Search;
 
     /// The format of the entries that make a key space.
     #[must_use]

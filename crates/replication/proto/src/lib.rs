@@ -139,7 +139,7 @@ pub use pubsub::{
     KeyEventsSetting, PubSubMessage, Publication, Published, Receipt, ReceiptRequest, SkippedEntries, Topic,
     TopicKind,
 };
-pub use query::{Query, Rest, ScanIn, ScanPosition, Tally, Wait};
+pub use query::{Query, Rest, ScanIn, ScanPosition, SearchQuery, Tally, Wait};
 pub use quorate_request::{COORDINATOR_SLOT, KeySpace, OnDemand, Unsplittable, UnsplittableSet};
 pub use recovery::{Left, LossRow, RECOVERY_STRIDE, RUNS_MAX, Recovery, SURVIVORS_MAX, Survivor};
 pub use region::{FirstRegion, Region};

@@ -220,6 +220,12 @@ wire! {
         /// The leader backfills the key statistics: counts some more of the keys written before the shard kept them.
         /// Answers Ok.
         CountKeys = 104,
+        /// The leader adds some more of the shard's keys to a new search index, or removes some rows of a dropped one.
+        /// Answers Ok.
+        IndexStep {
+            /// Whether it may add keys, which takes space.
+            fills: bool,
+        } = 105,
         /// The leader begins or continues to move a database to a dedicated shard: copies some more of its rows for the
         /// [`Op::Split`] that ends the move. Does nothing while another database is moving. Answers Ok.
         MoveDatabase {
@@ -451,6 +457,7 @@ impl Op {
     pub fn format(&self) -> Option<Format> {
         match self {
             Op::CountKeys => Some(Format::LargeKeys),
+            Op::IndexStep { .. } => Some(Format::Search),
             Op::DropAnswers(_) => Some(Format::DroppedAnswers),
             Op::MoveDatabase { .. } => Some(Format::Merges),
             Op::Ordered(write) => Some(write.format()),
@@ -506,6 +513,7 @@ impl Op {
             Op::Sweep { due } => (None, &[], due),
             Op::Flush
             | Op::CountKeys
+            | Op::IndexStep { .. }
             | Op::MoveDatabase { .. }
             | Op::Sets { .. }
             | Op::Noop

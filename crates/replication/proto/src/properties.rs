@@ -93,6 +93,7 @@ pub fn frees_space(op: &Op, of_commands: impl Fn(&Run) -> bool) -> bool {
         | Op::Control(_) => true,
         Op::Ordered(_) | Op::Opaque(_) => op.call().is_some_and(Call::frees_space),
         Op::Stage(_) => false,
+        Op::IndexStep { fills } => !fills,
         Op::Prepare(prepare) => prepare.frees_space,
         // Refusing these would leave slots locked, even against deletes.
         Op::Finish(_) | Op::Decide(_) => true,

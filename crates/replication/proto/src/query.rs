@@ -127,6 +127,9 @@ wire! {
             /// The page.
             page: Box<ScanIn>,
         } = 17,
+        /// One round of a command that reads search indexes. Answers with the command's reply, with a message for the
+        /// next round, or with Nil if the leader does not have the snapshot.
+        Search(Box<SearchQuery>) = 19,
         /// The coordinator locks slots for a cross-shard batch. Answers with a [`LockedSlots`](crate::LockedSlots), or
         /// Nil if the batch's lock was broken.
         LockSlots(Box<LockSlots>) = 64,
@@ -174,6 +177,17 @@ wire! {
         pub number: u64,
         /// Where in the collection the next part begins.
         pub at: u64,
+    }
+
+    /// What a [`Query::Search`] asks for.
+    #[derive(Clone, PartialEq, Eq, Debug)]
+    pub struct SearchQuery {
+        /// A slot of the shard.
+        pub slot: u16,
+        /// The snapshot that a [`LockSlots`] has taken. Without one, the shard is read as it is.
+        pub listing: Option<u64>,
+        /// Only the model of search can decode it.
+        pub message: Bytes,
     }
 
     /// What a [`Query::ScanIn`] asks for.

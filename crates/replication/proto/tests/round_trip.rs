@@ -356,6 +356,7 @@ fn conversions_need_version_11() {
             &[100, 2, 1, 1, b'd'][..],
         ),
         (Op::CountKeys, &[104]),
+        (Op::IndexStep { fills: true }, &[105, 1]),
         (Op::Convert { database: 3, key }, &[101, 3, 1, b'k']),
     ] {
         let mut command = Command::new(5, None, op);

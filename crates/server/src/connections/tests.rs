@@ -55,6 +55,7 @@ impl Node {
                 scripts: Default::default(),
                 sentinel: quorate_resp::Sentinel::new("mymaster").into(),
                 diagnosis: Default::default(),
+                cursors: Default::default(),
                 secret: 1,
                 access: Default::default(),
                 version: "test",

@@ -11,7 +11,7 @@ use crate::replica::Redis;
 impl Redis {
     /// The earliest deadline of a key or a field, by the leader's last searches; `None` while it has background work.
     pub(crate) fn next_sweep_ms(&self, shard: &ShardState<'_>) -> Option<u64> {
-        if !self.counting.is_complete {
+        if !self.counting.is_complete || !self.indexing.is_idle() {
             return None;
         }
         if !self.moving.is_idle(shard) {

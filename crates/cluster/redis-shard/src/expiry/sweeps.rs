@@ -49,6 +49,8 @@ impl Redis {
         if tick.converts_old_data {
             sweeps.extend(self.counting.next_step(searcher, shard)?);
         }
+        self.indexing.is_out_of_space = tick.is_out_of_space;
+        sweeps.extend(self.indexing.next_step(searcher, shard)?);
         sweeps.extend(self.moving.next_step(searcher, shard, tick)?);
         Ok(sweeps)
     }

@@ -43,6 +43,8 @@ pub(super) fn of_read(query: &Query) -> Vec<Lock> {
         // These continue on a snapshot that was taken earlier.
         Query::Backup(_) | Query::Rest(_) => Vec::new(),
         Query::Listing { page, .. } if page.database == 0 => Vec::new(),
+        Query::Search(search) if search.listing.is_some() => Vec::new(),
+        Query::Search(_) => vec![Lock::Shard],
         // These return no data: a woken client sends its command again.
         Query::Wait(_) | Query::Leave { .. } => Vec::new(),
         Query::Run(run) if scripted_read(query).is_none() => of_run(run),

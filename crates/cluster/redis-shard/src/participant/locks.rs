@@ -300,8 +300,8 @@ impl SlotLocks {
             // A wait conflicts with no lock. But ahead of a push of its own pipeline, it could time out on an empty list.
             [] => follows && matches!(query, Query::Wait(_)),
             // A read of the whole shard promises no snapshot of several slots, so it need not wait for batches that began
-            // later.
-            [Lock::Shard] => self.awaits_batch(&footprint, begun),
+            // later. A search does.
+            [Lock::Shard] if !matches!(query, Query::Search(_)) => self.awaits_batch(&footprint, begun),
             _ => {
                 self.awaits_batch(&footprint, u64::MAX)
                     || follows

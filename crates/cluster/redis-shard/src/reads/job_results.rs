@@ -6,7 +6,8 @@
 use bytes::Bytes;
 use quorate_model_common::Spaces;
 use quorate_model_redis::{Part, ReadTime};
-use quorate_proto::Answer;
+use quorate_proto::{Answer, Reply};
+use quorate_raft::Index;
 use quorate_storage::engine::Snapshot;
 use quorate_store::redis_hooks::Found;
 
@@ -20,6 +21,8 @@ pub(crate) enum Finding {
     Watched(Answer, Vec<u128>),
     /// The rows for a `LockSlots`, by which a coordinator of cross-shard transactions locks and fetches keys.
     Fetched(Answer),
+    /// A search index is not complete as of this entry. With the error for a query that cannot wait longer.
+    IndexBehind(Index, Reply),
 }
 
 impl From<Finding> for Found {

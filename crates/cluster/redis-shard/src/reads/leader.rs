@@ -21,6 +21,7 @@ use quorate_store::redis_hooks::{Context, Found, PendingRead, Reading, Served, S
 
 use crate::blocking::yielding::run_of;
 use crate::reads::job_results::Finding;
+use crate::reads::search::await_index;
 use crate::replica::Redis;
 use crate::rows::backup_place;
 use crate::scripts::read_only::ScriptRead;
@@ -62,6 +63,7 @@ impl Redis {
                 let part = (number, descriptor.shard, shard.raft.term());
                 return Ok(listings.page(engine, (spaces, time), part, page, now_us));
             }
+            Query::Search(ref query) => return Ok(self.serve_search(context, read, query, time.wall_ms)),
             Query::Backup(query) => return Ok(serve_backup(context, time, query)),
             Query::LockSlots(ref lock) => {
                 let (sequencer, generations) = (&mut self.sequencer, &self.generations);
@@ -171,6 +173,7 @@ impl Redis {
         let (shard, now_us) = (&context.shard, context.times.mono_us);
         Served::answer(match (finding, &read.query, watches::asked(&read.query)) {
             (Finding::Expired(database, key), ..) => return self.remove_expired(shard, (database, key)),
+            (Finding::IndexBehind(seen, error), ..) => return await_index(read, now_us, seen, error),
             (Finding::FirstPart(part, view, state), ..) => {
                 let first = (part, || view);
                 let replies = &mut Worker::of(context.worker).long_replies;

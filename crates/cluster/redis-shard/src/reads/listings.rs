@@ -1,4 +1,4 @@
-//! Snapshots for KEYS and DBSIZE.
+//! Snapshots for KEYS and DBSIZE, and for a search over several shards.
 //!
 //! These commands read in pages, so that other clients are served in between. All pages come from one snapshot, so that
 //! a key that is renamed meanwhile is seen exactly once. Database 0 spans many shards, which take their snapshots while
@@ -52,6 +52,15 @@ struct Kept {
     /// Whether the leader that took the snapshot was asked for a page, which shows that the listing uses this snapshot.
     is_in_use: bool,
     asked_us: u64,
+}
+
+/// One of the snapshots, with the fields of its [`Kept`].
+pub(crate) struct Lent {
+    pub(crate) view: Snapshot,
+    pub(crate) state: (Spaces, ReadTime),
+    pub(crate) slots: Range<u16>,
+    snapshots: Snapshots,
+    part: Part,
 }
 
 impl Listings {
@@ -119,6 +128,20 @@ impl Listings {
         Some(Served::Job(reading, JobKind::Medium))
     }
 
+    /// The snapshot that a shard of database 0 has taken, for a read of another kind than a page.
+    pub(crate) fn lend(&self, part: Part, now_us: u64) -> Option<Lent> {
+        let mut all = self.sharded.lock();
+        let kept = all.get_mut(&part)?;
+        kept.asked_us = now_us;
+        Some(Lent {
+            view: Arc::clone(&kept.view),
+            state: kept.state,
+            slots: kept.slots.clone()?,
+            snapshots: self.sharded.clone(),
+            part,
+        })
+    }
+
     /// Drops the snapshots that have been idle for too long.
     pub(crate) fn tick(&self, now_us: u64) {
         for (snapshots, idle_us_max) in [
@@ -129,6 +152,13 @@ impl Listings {
                 .lock()
                 .retain(|_, kept| now_us.saturating_sub(kept.asked_us) < idle_us_max);
         }
+    }
+}
+
+impl Lent {
+    /// Says that the snapshot is not needed again.
+    pub(crate) fn close(&self) {
+        self.snapshots.lock().remove(&self.part);
     }
 }
 

@@ -17,5 +17,6 @@ pub(crate) mod key_reads;
 pub(crate) mod leader;
 pub(crate) mod listings;
 pub(crate) mod long_replies;
+mod search;
 pub(crate) mod unapplied_writes;
 pub(crate) mod written_keys;

@@ -339,9 +339,11 @@ impl Round {
     fn execute(&self, execution: &mut Execution<'_>, command: &Command) -> Result<(), EngineError> {
         let spaces = self.descriptor.spaces();
         let mut generations = Generations::new(spaces.sessions);
-        execution.execute(command.stamp_ms, command, |state, command| match &command.op {
-            Op::Ran(ran) => scripts::apply(&mut state.txn, spaces, ran),
-            op => kv::apply(&mut state.txn, spaces.data, self.time, &mut generations, op),
+        execution.execute(command.stamp_ms, command, None, |state, command| {
+            match &command.op {
+                Op::Ran(ran) => scripts::apply(&mut state.txn, spaces, ran),
+                op => kv::apply(&mut state.txn, spaces.data, self.time, &mut generations, op),
+            }
         })?;
         Ok(())
     }

@@ -4,6 +4,9 @@
 //!
 //! Codes such as V5 name rules in `docs/internals/rules.md`.
 
+use std::sync::Arc;
+
+use quorate_model_search::CodeCache;
 use quorate_proto::{ForwardBody, Op, Outcome, PeerMessage, Query, UnknownReason, WatchTable};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
@@ -47,6 +50,10 @@ pub fn start_worker(start: WorkerStart<'_>) -> Result<Box<dyn WorkerModel>, Engi
             first.map(|first| &first.long_replies),
         ),
         listings: Listings::new(first.map(|first| &first.listings)),
+        vector_codes: first.map_or_else(
+            || Arc::new(CodeCache::new(start.vector_cache_bytes)),
+            |first| Arc::clone(&first.vector_codes),
+        ),
         outbox: Default::default(),
         decided: Vec::new(),
     }))

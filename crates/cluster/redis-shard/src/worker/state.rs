@@ -4,6 +4,7 @@
 //! Codes such as E9 name rules in `docs/internals/rules.md`.
 
 use std::any::Any;
+use std::sync::Arc;
 
 use quorate_proto::Decide;
 
@@ -31,6 +32,8 @@ pub(crate) struct Worker {
     pub(crate) long_replies: LongReplies,
     /// The engine snapshots from which a KEYS reads its pages.
     pub(crate) listings: Listings,
+    /// The short codes of the vectors in search indexes. All workers share them.
+    pub(crate) vector_codes: Arc<quorate_model_search::CodeCache>,
     /// The messages of the entries that are being applied. They are sent once those are written to the engine.
     pub(crate) outbox: Outbox,
     /// The coordinators' decisions among those entries.

@@ -69,6 +69,7 @@ impl LookAhead {
             shard,
             (self.models, &mut *model),
         );
+        run.execution.is_ahead = true;
         let mut rows = 0;
         for entry in entries {
             let limits = Limits {

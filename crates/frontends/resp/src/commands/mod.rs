@@ -11,6 +11,7 @@
 //! | `transactions` | MULTI, EXEC, WATCH |
 //! | `pubsub`, `tracking` | subscriptions, and client-side caching |
 //! | `scripts` | EVAL, SCRIPT, FCALL, FUNCTION |
+//! | `search` | the `FT` commands |
 //! | `once` | exactly-once writes |
 //! | `ordered` | RAW and TXN, on the ordered key spaces |
 //! | `client` | CLIENT, HELLO, AUTH, SELECT, PING |
@@ -34,6 +35,7 @@ pub mod ordered;
 pub(crate) mod permissions;
 pub(crate) mod pubsub;
 pub(crate) mod scripts;
+pub(crate) mod search;
 pub(crate) mod server;
 pub(crate) mod table;
 pub(crate) mod tracking;

@@ -4,6 +4,7 @@
 
 use quorate_acl::{Channels, CheckedCommand, Denial, Rights, Space, User};
 use quorate_api::survey_right;
+use quorate_model_redis::commands::spec::Route;
 use quorate_proto::{Subject, Topic, TopicKind};
 
 use super::table::CommandSpec;
@@ -143,6 +144,21 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
         .flatten()
     {
         Some(option) if !user.may_read_any_key(&request) => Err(Refused::SortOption(option)),
+        _ => Ok(()),
+    }
+}
+
+/// What a command needs besides [`check`] inside a transaction or a script. A query runs there without a look at the prefixes
+/// of its index, so its user must be allowed to read all keys (IX5).
+pub(crate) fn check_nested(user: &User, spec: &CommandSpec) -> Result<(), Refused> {
+    let request = CheckedCommand {
+        command: spec.name,
+        ..CheckedCommand::default()
+    };
+    match spec.route {
+        Route::ToIndexes if !spec.writes && !user.may_read_any_key(&request) => {
+            Err(Refused::Denied(Denial::Key(0), b"*".to_vec()))
+        }
         _ => Ok(()),
     }
 }

@@ -272,9 +272,10 @@ mod tests {
                 "{} names no addition",
                 spec.name
             );
-            // A replica that does not know a command would refuse it while the others run it.
+            // A replica that does not know a command would refuse it while the others run it. Those of search are never logged.
             assert!(
-                spec.added.version() <= quorate_proto::CLUSTER_VERSION_MIN,
+                spec.added.version() <= quorate_proto::CLUSTER_VERSION_MIN
+                    || matches!(spec.route, commands::spec::Route::ToIndexes),
                 "{} must be refused until the cluster has switched",
                 spec.name
             );

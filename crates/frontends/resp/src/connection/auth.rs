@@ -220,7 +220,7 @@ impl ClientSession {
                 Err(format!("NOTAPPLIED {CUT_OFF}; the write was not applied").into())
             }
             Err(denied) if !spec.sets_context || !self.is_logged_in() => Err(denied.to_string().into()),
-            _ => self.check_permissions(spec, args, ctx),
+            _ => self.check_permissions(spec, args, self.client.transaction.is_open(), ctx),
         };
         let Err(text) = refused else {
             let pause = ctx
@@ -246,11 +246,13 @@ impl ClientSession {
         false
     }
 
-    /// Checks that the connection's user may run a command. The error is the text of the reply.
+    /// Checks that the connection's user may run a command, which may be [nested](permissions::check_nested) in a transaction.
+    /// The error is the text of the reply.
     pub(crate) fn check_permissions(
         &mut self,
         spec: &'static CommandSpec,
         args: &Args,
+        is_nested: bool,
         ctx: &ClientContext<'_>,
     ) -> Result<(), Text> {
         // DEBUG is refused for every user, with an error of its own.
@@ -269,7 +271,11 @@ impl ClientSession {
                     .into())
             };
         };
-        let forbidden = match permissions::check(login.user(), spec, args) {
+        let checked = permissions::check(login.user(), spec, args).and_then(|()| match is_nested {
+            true => permissions::check_nested(login.user(), spec),
+            false => Ok(()),
+        });
+        let forbidden = match checked {
             Ok(()) => return Ok(()),
             Err(Refused::SortOption(option)) => {
                 return Err(format!(

@@ -377,9 +377,9 @@ impl CommandContext<'_> {
 
 /// Permissions and bookkeeping.
 impl CommandContext<'_> {
-    /// Checks that the client's user may run a command. The error is the text of the reply.
+    /// Checks that the client's user may run a command of its transaction. The error is the text of the reply.
     pub(crate) fn check_permissions(&mut self, spec: &'static CommandSpec, args: &Args) -> Result<(), Text> {
-        self.session.check_permissions(spec, args, &self.driver)
+        self.session.check_permissions(spec, args, true, &self.driver)
     }
 
     /// Checks that the client's user has the grant for a command on ordered keys. The error is the text of the reply.

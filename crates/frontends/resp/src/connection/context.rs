@@ -20,6 +20,7 @@ use crate::commands::client::pause::Pause;
 use crate::commands::cluster::leader_changes::Leaders;
 use crate::commands::cluster::sentinel::Sentinel;
 use crate::commands::diagnosis::Diagnosis;
+use crate::commands::search::SearchCursors;
 use crate::failure::{self, Text};
 use crate::system::System;
 use crate::wire::Limits;
@@ -104,6 +105,8 @@ pub struct NodeView {
     pub sentinel: Arc<Sentinel>,
     /// Slow commands, hot keys and the like.
     pub diagnosis: Arc<Diagnosis>,
+    /// The cursors of FT.AGGREGATE.
+    pub cursors: SearchCursors,
     /// A random secret, from which ONCE session ids and random seeds are derived.
     pub secret: u128,
     /// Quorate's version.

@@ -77,6 +77,6 @@ impl<'a> WaitContext<'a> {
     /// Checks that the client's user may still run the command. The error is the text of the reply.
     pub(crate) fn check_permissions(&mut self, args: &Args) -> Result<(), Text> {
         self.session
-            .check_permissions(table::look_up(args)?, args, &self.driver)
+            .check_permissions(table::look_up(args)?, args, false, &self.driver)
     }
 }

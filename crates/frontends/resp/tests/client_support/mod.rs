@@ -239,6 +239,7 @@ pub fn view(starts: &[u16]) -> NodeView {
         scripts: Default::default(),
         sentinel: quorate_resp::Sentinel::new("mymaster").into(),
         diagnosis: Default::default(),
+        cursors: Default::default(),
         secret: 1,
         access: Default::default(),
         version: "0.1.0",

@@ -166,6 +166,18 @@ pub(crate) fn newest_addition(run: &Run) -> Option<Addition> {
     additions.max_by_key(|addition| addition.version())
 }
 
+/// The error of a command that [is newer](is_newer_than) than the cluster's version.
+pub const NEEDS_UPGRADE: &str =
+    "ERR this command works once all nodes run this release and the upgrade is finished";
+
+/// Whether a command must be refused, because nodes of this cluster version may not know it.
+pub(crate) fn is_newer_than(cluster_version: u16, args: &[Bytes]) -> bool {
+    cluster_version < quorate_proto::CLUSTER_VERSION_MAX
+        && (args.first().and_then(|name| find(name))).is_some_and(|spec| {
+            spec.added.version() > cluster_version.max(quorate_proto::CLUSTER_VERSION_MIN)
+        })
+}
+
 /// Whether a command must not run in a request that is served as a read. As in Redis, a read-only script cannot even call
 /// those forms of a write that change nothing.
 pub(crate) fn is_refused_in_read(args: &[Bytes], is_in_script: bool) -> bool {

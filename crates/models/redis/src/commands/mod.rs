@@ -36,6 +36,7 @@ mod random_key;
 mod read_all;
 mod scan;
 mod scripts;
+pub mod search;
 mod set;
 mod short;
 mod sort;
@@ -55,8 +56,10 @@ pub use corrected::unmarked;
 pub use database::STORED_SPREAD;
 pub(crate) use dispatch::newest_addition;
 pub(crate) use dispatch::pair_of_databases;
-pub use dispatch::{correct, correct_as_of, databases_of, frees_space, reaches_further, run, run_all};
-pub(crate) use dispatch::{is_refused_in_read, refusal_for_script};
+pub use dispatch::{
+    NEEDS_UPGRADE, correct, correct_as_of, databases_of, frees_space, reaches_further, run, run_all,
+};
+pub(crate) use dispatch::{is_newer_than, is_refused_in_read, refusal_for_script};
 pub(crate) use handler::Function;
 pub(crate) use limits::is_too_long;
 pub use parts::{Part, part};

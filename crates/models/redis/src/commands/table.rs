@@ -9,8 +9,8 @@ use super::corrected::{self, MARKS};
 use super::spec::{Command, Index, PipelineRole, Spec};
 use super::{
     Function, bits, blocking, bloom, cached_code, compare, connection, database, dump, functions, geo, hash,
-    hyperloglog, json, key, lcs, list, listing, memory, object, publish, random_key, scripts, set, sort,
-    sorted_set, stream, string, unmarked,
+    hyperloglog, json, key, lcs, list, listing, memory, object, publish, random_key, scripts, search, set,
+    sort, sorted_set, stream, string, unmarked,
 };
 
 static FILES: &[&[Command<Function>]] = &[
@@ -44,6 +44,7 @@ static FILES: &[&[Command<Function>]] = &[
     publish::COMMANDS,
     scripts::COMMANDS,
     cached_code::COMMANDS,
+    search::COMMANDS,
     set::COMMANDS,
     sort::COMMANDS,
     sorted_set::combine::COMMANDS,

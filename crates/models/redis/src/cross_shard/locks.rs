@@ -5,7 +5,7 @@
 //! | a key of database 0, and its entries in the expiry index | the key |
 //! | the elements of a large value | none of their own: they are reached only through their key |
 //! | a value with a new generation (the number in the keys of its rows) | the slot |
-//! | a list or count of keys | the shard |
+//! | a list or count of keys, and the catalog of search indexes | the shard |
 //! | the databases 1 to 15 | the slot under which they are stored |
 //!
 //! A shard gives out generations when it applies an entry, and a batch on the coordinator. Both count up from the
@@ -23,8 +23,8 @@ use super::matching::real_name;
 use super::participant::{slot_of_row, slots_of_range};
 use crate::commands;
 use crate::layout::{
-    DATA, DATABASES_SLOT, DEADLINE_BYTES, ELEMENT, EXPIRY, GARBAGE, WHOLE_BYTES_MAX, scan_position, slot_of,
-    split_position,
+    CATALOG, DATA, DATABASES_SLOT, DEADLINE_BYTES, ELEMENT, EXPIRY, GARBAGE, WHOLE_BYTES_MAX, scan_position,
+    slot_of, split_position,
 };
 
 /// Locks that somebody has or wants.
@@ -107,6 +107,7 @@ fn at(ScanPosition { slot, hash }: ScanPosition) -> Lock {
 pub fn of_row(row: &[u8]) -> Option<Lock> {
     match row.split_first()? {
         (&ELEMENT | &GARBAGE, _) => None,
+        (&CATALOG, _) => Some(Lock::Shard),
         (&EXPIRY, body) => body.get(DEADLINE_BYTES..).map(of_key),
         (&DATA, body) => split_position(body).map(|(position, _)| at(position)),
         _ => slot_of_row(row).map(Lock::Slot),

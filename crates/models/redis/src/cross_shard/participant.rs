@@ -15,8 +15,8 @@ use quorate_storage::engine::{EngineError, Pairs, View};
 use super::matching::{Filter, real_name};
 use crate::key_stats::CountRequest;
 use crate::layout::{
-    COUNT, DATA, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, Kind, PREPARED, Space, Spaces, Stored, prefix_of,
-    range_of, slot_of, tags, unsharded,
+    CATALOG, COUNT, DATA, ELEMENT, EXPIRY, GARBAGE, HEADER_BYTES, Kind, PREPARED, Space, Spaces, Stored,
+    prefix_of, range_of, slot_of, tags, unsharded,
 };
 use crate::scripts::effects::SHARDED_KINDS;
 use crate::text::glob::match_rows;
@@ -31,7 +31,7 @@ const ROW_BYTES: usize = 64;
 pub fn slot_of_row(row: &[u8]) -> Option<u16> {
     let (kind, body) = row.split_first()?;
     match *kind {
-        DATA | ELEMENT | GARBAGE | COUNT => body.first_chunk().copied().map(u16::from_be_bytes),
+        DATA | ELEMENT | GARBAGE | COUNT | CATALOG => body.first_chunk().copied().map(u16::from_be_bytes),
         EXPIRY => body.get(size_of::<u64>()..).map(slot_of),
         kind => unsharded::KINDS
             .contains(&kind)

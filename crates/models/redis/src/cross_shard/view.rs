@@ -293,6 +293,18 @@ impl<'a> PartialView<'a> {
         }
     }
 
+    /// Misses unless the batch has locked all shards of database 0 as a whole.
+    fn lock_all_shards(&self) -> Result<(), EngineError> {
+        self.has_listed_keys.set(true);
+        let mut slot = 0;
+        while slot < SLOTS {
+            slot = (self.fetched.locked_shard(slot))
+                .ok_or_else(|| self.miss(Need::Shards(slot..SLOTS)))?
+                .end;
+        }
+        Ok(())
+    }
+
     /// Sends a [`CountRequest`] to the shards of its database, and sums up their answers.
     fn count(&self, row: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.has_listed_keys.set(true);
@@ -413,6 +425,9 @@ impl View for PartialView<'_> {
         if key[0] == layout::GENERATIONS {
             let last = self.given.max(self.stored_generation());
             return Ok(Some(Bytes::copy_from_slice(&last.to_le_bytes())));
+        }
+        if key == [layout::CATALOG] {
+            return self.lock_all_shards().map(|()| None);
         }
         if key[0] == FLUSHED || space_of(key) != FETCHED {
             return Ok(None);

@@ -11,7 +11,9 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::EngineError;
 
 use super::{Keys, Time};
-use crate::layout::{EntryTime, FETCHED, FLUSHED, Location, ReadTime, Space, prefix_of, slot_of, tags};
+use crate::layout::{
+    CATALOG, EntryTime, FETCHED, FLUSHED, Location, ReadTime, Space, prefix_of, slot_of, tags,
+};
 
 impl Keys<'_, '_> {
     /// At the coordinator, switches to the time of this key's shard.
@@ -45,6 +47,17 @@ impl Keys<'_, '_> {
             parts.push((0..SLOTS, self.read_time_of(self.location, &[])));
         }
         parts
+    }
+
+    /// At the coordinator, locks all shards of database 0, and returns their slots. It asks for that by reading a row that is
+    /// never stored.
+    pub(crate) fn lock_all_shards(&self) -> Result<Vec<Range<u16>>, EngineError> {
+        self.txn.get(&[CATALOG])?;
+        let shards = self
+            .clock
+            .into_iter()
+            .flat_map(|clock| clock.clocks.shards.range(..SLOTS));
+        Ok(shards.map(|(start, shard)| *start..shard.end).collect())
     }
 
     /// What TIME replies. At the coordinator that is the latest time of the shards that the transaction uses (T6).

@@ -24,6 +24,7 @@ pub(crate) use quorate_model_common::layout::{
 pub use quorate_model_common::layout::{
     KEY_BYTES_MAX, Space, Spaces, answer_range, control_key, control_range, session_range,
 };
+pub(crate) use quorate_model_search::{CATALOG, INDEX};
 use quorate_proto::ScanPosition;
 use quorate_request::SLOTS;
 use siphasher::sip::SipHasher13;
@@ -44,6 +45,20 @@ pub(crate) fn is_own(spaces: &Spaces, key: &[u8]) -> bool {
     spaces
         .only
         .is_none_or(|(start, end)| (start..end).contains(&slot_of(key)))
+}
+
+/// Whether a row belongs to this shard. Of the kinds that are not sorted by slot, its space may have those of others too.
+pub(crate) fn is_own_row(spaces: &Spaces, row: &Bytes) -> bool {
+    let has_slot = |slot| {
+        spaces
+            .only
+            .is_none_or(|(start, end)| (start..end).contains(&slot))
+    };
+    match row[0] {
+        EXPIRY => split_expiry_key(row).is_some_and(|(_, key)| is_own(spaces, &key)),
+        INDEX => quorate_model_search::slot_of_row(row).is_some_and(has_slot),
+        _ => true,
+    }
 }
 
 /// `[start, end)` of the shard's data keys.
@@ -219,8 +234,8 @@ fn collection_key(kind: u8, space: Space, slot: u16, generation: u64, name_bytes
 
 /// The ranges of slots `[start, end)` for every kind of row that is sorted by slot.
 #[must_use]
-pub fn slot_ranges(space: Space, start: u16, end: u16) -> [(Vec<u8>, Vec<u8>); 4] {
-    [DATA, ELEMENT, COUNT, GARBAGE].map(|kind| slots_of(kind, space, start, end))
+pub fn slot_ranges(space: Space, start: u16, end: u16) -> [(Vec<u8>, Vec<u8>); 5] {
+    [DATA, ELEMENT, COUNT, GARBAGE, CATALOG].map(|kind| slots_of(kind, space, start, end))
 }
 
 fn slots_of(kind: u8, space: Space, start: u16, end: u16) -> (Vec<u8>, Vec<u8>) {
@@ -247,6 +262,26 @@ pub fn data_range(space: Space) -> (Vec<u8>, Vec<u8>) {
 #[must_use]
 pub fn expiry_range(space: Space) -> (Vec<u8>, Vec<u8>) {
     range_of(EXPIRY, space)
+}
+
+/// `[start, end)` of the lists and definitions of search indexes.
+#[must_use]
+pub fn catalog_range(space: Space) -> (Vec<u8>, Vec<u8>) {
+    range_of(CATALOG, space)
+}
+
+/// `[start, end)` of the rows of search indexes.
+#[must_use]
+pub fn index_range(space: Space) -> (Vec<u8>, Vec<u8>) {
+    range_of(INDEX, space)
+}
+
+/// The user's key in an engine key, if that is a data key in this space.
+#[must_use]
+pub fn key_of_row(space: Space, row: &[u8]) -> Option<&[u8]> {
+    row.strip_prefix(&[DATA])?
+        .strip_prefix(&space.0.to_be_bytes())?
+        .get(POSITION_BYTES..)
 }
 
 /// Position and user's key of a data key; `None` if it is not one. Copies nothing.

@@ -57,6 +57,7 @@ pub fn resolve(mut op: Op, now_ms: u64) -> Op {
         | Op::Flush
         | Op::Sweep { .. }
         | Op::CountKeys
+        | Op::IndexStep { .. }
         | Op::MoveDatabase { .. }
         | Op::Noop
         | Op::ExpireSessions { .. }

@@ -26,7 +26,13 @@ const ROW_BYTES: usize = 16;
 const PATCHED_PAGES_MIN: usize = 32;
 
 /// The kinds of the rows of database 0.
-pub(crate) const SHARDED_KINDS: [u8; 4] = [layout::DATA, layout::EXPIRY, layout::ELEMENT, layout::GARBAGE];
+pub(crate) const SHARDED_KINDS: [u8; 5] = [
+    layout::DATA,
+    layout::EXPIRY,
+    layout::ELEMENT,
+    layout::GARBAGE,
+    layout::CATALOG,
+];
 
 type Change = (Bytes, Option<Bytes>);
 

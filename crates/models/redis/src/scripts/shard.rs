@@ -220,6 +220,9 @@ impl Shard<'_, '_> {
         if self.reading.is_some() && commands::is_refused_in_read(&args, self.keys.is_in_script) {
             return Some(Reply::of(|reply| reply.error(READ_ONLY.as_bytes())));
         }
+        if commands::is_newer_than(self.setting.cluster_version, &args) {
+            return Some(Reply::of(|reply| reply.error(commands::NEEDS_UPGRADE.as_bytes())));
+        }
         self.adds_data = self.adds_data || !commands::frees_space(std::slice::from_ref(&args));
         if let Some(awaited) = self.setting.awaited {
             awaited.note(std::slice::from_ref(&args));

@@ -7,12 +7,11 @@ use siphasher::sip::SipHasher13;
 
 use crate::layout::staging::staged_kinds;
 use crate::layout::{
-    COUNT, ELEMENT, GARBAGE, GENERATIONS, HEADER_BYTES, PREPARED, Spaces, answer_range, control_range,
-    expiry_range, is_own, own_keys, own_range, range_of, session_range, split_expiry_key, unsharded,
+    CATALOG, COUNT, ELEMENT, GARBAGE, GENERATIONS, HEADER_BYTES, PREPARED, Spaces, answer_range,
+    control_range, expiry_range, index_range, is_own_row, own_keys, own_range, range_of, session_range,
+    unsharded,
 };
 
-/// The position of the expiry index in the list of row kinds.
-const EXPIRY_AT: usize = 3;
 /// From this position on, a kind without rows adds nothing to the hash, so that older releases get the same
 /// digest.
 const SILENT_FROM: usize = 5;
@@ -45,7 +44,8 @@ pub fn digest<V: View + ?Sized>(view: &V, spaces: impl Into<Spaces>) -> Result<u
         staged_kinds(view, sessions)?
             .into_iter()
             .map(|(_, kind, space)| range_of(kind, space)),
-    );
+    )
+    .chain([own_range(&spaces, CATALOG), index_range(data)]);
     let mut hasher = SipHasher13::new_with_key(b"quorate/digest/1");
     for (kind, (start, end)) in ranges.enumerate() {
         if kind < SILENT_FROM {
@@ -54,8 +54,7 @@ pub fn digest<V: View + ?Sized>(view: &V, spaces: impl Into<Spaces>) -> Result<u
         let mut pairs = 0u64;
         for pair in view.scan(&start, &end) {
             let (key, value) = pair?;
-            // The expiry index is not sorted by slot, so after a split it may have entries for keys of another shard.
-            if kind == EXPIRY_AT && !split_expiry_key(&key).is_some_and(|(_, key)| is_own(&spaces, &key)) {
+            if !is_own_row(&spaces, &key) {
                 continue;
             }
             for part in [&key[HEADER_BYTES..], &value[..]] {

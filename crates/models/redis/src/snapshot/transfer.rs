@@ -12,9 +12,9 @@ use quorate_storage::engine::{EngineError, View};
 use crate::layout::staging::{self, STAGED};
 use crate::layout::unsharded::{self, HASH_BYTES, NUMBER_BYTES};
 use crate::layout::{
-    ANSWER, COLLECTION_BYTES, CONTROL, COUNT, DATA, DATABASES, DEADLINE_BYTES, ELEMENT, EXPIRY, GARBAGE,
-    GENERATIONS, HEADER_BYTES, PREPARED, SESSION, Space, Spaces, is_own, own_range, prefix_of, range_of,
-    scan_position, split_expiry_key, split_position,
+    ANSWER, CATALOG, COLLECTION_BYTES, CONTROL, COUNT, DATA, DATABASES, DEADLINE_BYTES, ELEMENT, EXPIRY,
+    GARBAGE, GENERATIONS, HEADER_BYTES, INDEX, PREPARED, SESSION, Space, Spaces, is_own_row, own_range,
+    prefix_of, range_of, scan_position, split_position,
 };
 
 /// Returns the rows after the relative key `after`: about `max_bytes` at most, but at least one. Rows of
@@ -42,9 +42,11 @@ pub fn export<V: View + ?Sized>(
         (ELEMENT, data),
         (GARBAGE, data),
         (COUNT, data),
+        (CATALOG, data),
         (GENERATIONS, sessions),
         (PREPARED, sessions),
         (SESSION, sessions),
+        (INDEX, data),
         (ANSWER, sessions),
         (EXPIRY, data),
     ];
@@ -54,7 +56,7 @@ pub fn export<V: View + ?Sized>(
         .chain(others.map(named));
     for (name, kind, space) in kinds {
         let (mut start, end) = match kind {
-            DATA | ELEMENT | GARBAGE | COUNT => own_range(&spaces, kind),
+            DATA | ELEMENT | GARBAGE | COUNT | CATALOG => own_range(&spaces, kind),
             _ => range_of(kind, space),
         };
         match after.map(|after| (after, after.strip_prefix(&name[..]))) {
@@ -76,7 +78,7 @@ pub fn export<V: View + ?Sized>(
             }
             let relative = Bytes::from([&name[..], body].concat());
             last = Some(relative.clone());
-            if kind != EXPIRY || split_expiry_key(&key).is_some_and(|(_, key)| is_own(&spaces, &key)) {
+            if is_own_row(&spaces, &key) {
                 pairs.push((relative, value));
             }
         }
@@ -109,6 +111,8 @@ fn is_body(kind: u8, body: &[u8]) -> bool {
         DATA => split_position(body).is_some_and(|(position, key)| position == scan_position(key)),
         COUNT => matches!(body, [_, _] | [_, _, 0..=2]),
         CONTROL => !body.is_empty(),
+        CATALOG => body.len() > size_of::<u16>(),
+        INDEX => quorate_model_search::slot_of_row(&[&prefix_of(kind, Space(0)), body].concat()).is_some(),
         EXPIRY => body.len() >= DEADLINE_BYTES,
         SESSION | ANSWER => is_session_body(kind, body),
         ELEMENT => body.len() >= COLLECTION_BYTES,

@@ -58,7 +58,7 @@ impl Shard {
                 let sets = args[1..].chunks(2).map(|pair| [&["set".into()], pair].concat());
                 return sets.flat_map(|set| self.probe(set)).collect();
             }
-            Route::Whole | Route::FlushShards | Route::ToDatabases => {
+            Route::Whole | Route::FlushShards | Route::ToIndexes | Route::ToDatabases => {
                 return tokens_of(self.whole(args));
             }
         };

@@ -102,6 +102,7 @@ pub(crate) fn meaning(body: &ForwardBody) -> Meaning {
         // Databases other than 0 are checked as a key group.
         | Op::RunIn(_)
         | Op::CountKeys
+        | Op::IndexStep { .. }
  | Op::MoveDatabase { .. }
         | Op::FlushDatabases
         | Op::BeginPacking

@@ -222,6 +222,7 @@ fn view_of(identity: Identity, machines: u64, secret: u64) -> NodeView {
         scripts: Default::default(),
         sentinel: Sentinel::new("").into(),
         diagnosis: Default::default(),
+        cursors: Default::default(),
         secret: identity.incarnation.0 ^ u128::from(secret),
         version: "",
         cluster_version: 0,

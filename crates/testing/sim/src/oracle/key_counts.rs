@@ -37,7 +37,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces, slots: &Range<u16>) -> Resu
 
 fn kept(view: &dyn View, spaces: Spaces) -> Result<Rows, EngineError> {
     let (start, end) = spaces.only.unwrap_or((0, SLOTS));
-    let [_, _, counts, _] = kv::slot_ranges(spaces.data, start, end);
+    let [_, _, counts, _, _] = kv::slot_ranges(spaces.data, start, end);
     let ranges = [counts, database_ranges::counts(spaces.sessions)];
     let pairs = ranges.iter().flat_map(|(start, end)| view.scan(start, end));
     pairs
@@ -98,7 +98,7 @@ fn scanned(view: &dyn View, spaces: Spaces, slots: &Range<u16>) -> Result<Rows, 
 
 /// The expected marks of the expiry indexes. The time of the last sweep cannot be recomputed and is taken as stored.
 fn marks(view: &dyn View, spaces: Spaces, slots: &Range<u16>) -> Result<Rows, EngineError> {
-    let [_, _, (of_slots, _), _] = kv::slot_ranges(spaces.data, slots.start, slots.end);
+    let [_, _, (of_slots, _), _, _] = kv::slot_ranges(spaces.data, slots.start, slots.end);
     let (of_databases, _) = database_ranges::counts(spaces.sessions);
     let mut marks = Rows::new();
     for (mut row, (start, end)) in [

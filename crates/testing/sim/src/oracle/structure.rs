@@ -71,7 +71,7 @@ pub(super) fn check(view: &dyn View, spaces: Spaces) -> Result<u64, Violation> {
         uses: BTreeMap::new(),
     };
     let (start, end) = spaces.only.unwrap_or((0, SLOTS));
-    let [keys, elements, _, marks] = kv::slot_ranges(spaces.data, start, end);
+    let [keys, elements, _, marks, _] = kv::slot_ranges(spaces.data, start, end);
     let space = spaces.sessions;
     scan.each(kv::generations_range(space), |scan, (row, value)| {
         match row.len() {

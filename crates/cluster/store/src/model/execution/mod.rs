@@ -52,6 +52,9 @@ pub struct Execution<'a> {
     /// Set if the current command is to be counted against the transaction's budget. The function selects the rows that may
     /// be spilled to disk, and so take none of it.
     pub counts: Option<fn(&[u8]) -> bool>,
+    /// Whether the entries are not committed yet. Their rows then only serve to run further requests, so the model may leave
+    /// out those that no request reads.
+    pub is_ahead: bool,
     sessions: SessionTable,
 }
 
@@ -97,6 +100,7 @@ impl<'a> Execution<'a> {
             dropped: Vec::new(),
             machine: None,
             counts: None,
+            is_ahead: false,
             sessions: SessionTable::new(descriptor.sessions, sessions),
         }
     }

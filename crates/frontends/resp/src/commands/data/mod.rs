@@ -26,7 +26,7 @@ use quorate_proto::Op;
 use quorate_redis_shard::Blocked;
 
 use super::table::CommandSpec;
-use super::{Handler, blocking, commands};
+use super::{Handler, blocking, commands, search};
 use crate::connection::CommandContext;
 use crate::connection::reply::Shape;
 use crate::failure::{self, Handled};
@@ -76,7 +76,7 @@ impl Words for Args {
 
 /// Sends a command on keys, in the way that its declaration specifies.
 pub(crate) fn send(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Handled {
-    if ctx.routing().database > 0 {
+    if ctx.routing().database > 0 && !matches!(spec.route, Route::ToIndexes) {
         return send_whole(ctx, spec, args);
     }
     match spec.route {
@@ -87,6 +87,7 @@ pub(crate) fn send(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args
         Route::DeleteEach => multi_key::delete(ctx, spec, args),
         Route::CountEach => multi_key::exists(ctx, spec, args),
         Route::FlushShards => all_keys::flush(ctx, args),
+        Route::ToIndexes => search::send(ctx, spec, args),
     }
 }
 

@@ -40,6 +40,7 @@ pub(crate) fn node() -> NodeView {
         key_events: Default::default(),
         scripts: Default::default(),
         diagnosis: Default::default(),
+        cursors: Default::default(),
         answers_cluster_probes: true,
         pause: None,
         sentinel: crate::Sentinel::new("master").into(),

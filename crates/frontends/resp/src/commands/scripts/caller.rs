@@ -168,7 +168,8 @@ impl Caller {
     fn check_permissions(&self, spec: &CommandSpec, args: &Args) -> Result<(), Refused> {
         match &self.login {
             Some(login) if login.allows_all() => Ok(()),
-            Some(login) => permissions::check(login.user(), spec, args),
+            Some(login) => permissions::check(login.user(), spec, args)
+                .and_then(|()| permissions::check_nested(login.user(), spec)),
             None => Err(Refused::Denied(Denial::Command, spec.name.into())),
         }
     }

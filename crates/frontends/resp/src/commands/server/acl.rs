@@ -128,6 +128,12 @@ fn change(
 /// `ACL SETUSER username [rule ...]`
 fn setuser(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     let rules = Rules::new(args.get(2), args.iter().skip(3));
+    if rules
+        .as_ref()
+        .is_ok_and(|rules| rules.cluster_version() > ctx.node.cluster_version)
+    {
+        return ctx.reply_error(b"ERR a rule names a command that works only once all nodes run this release and the upgrade is finished");
+    }
     change(ctx, rules.map(Change::Set), Success::Ok)
 }
 

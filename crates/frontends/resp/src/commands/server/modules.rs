@@ -36,7 +36,7 @@ pub(crate) struct Module {
     pub(super) group: &'static str,
 }
 
-pub(crate) const MODULES: [Module; 2] = [
+pub(crate) const MODULES: [Module; 3] = [
     Module {
         name: "ReJSON",
         group: "json",
@@ -44,6 +44,10 @@ pub(crate) const MODULES: [Module; 2] = [
     Module {
         name: "bf",
         group: "bloom",
+    },
+    Module {
+        name: "search",
+        group: "search",
     },
 ];
 

@@ -38,6 +38,8 @@ pub enum Addition {
     LongElements,
     /// The results of Redis 8.8.
     Redis88Results,
+    /// Search indexes.
+    Search,
 }
 
 impl Addition {
@@ -56,6 +58,7 @@ impl Addition {
             Self::ModuleTypes | Self::ValkeyOptions => 17,
             Self::LongElements => 18,
             Self::Redis88Results => 19,
+            Self::Search => 23,
         }
     }
 }

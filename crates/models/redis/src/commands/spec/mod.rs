@@ -248,6 +248,8 @@ pub enum Route {
     FlushShards,
     /// Whole, to the shard that has databases 1 to 15.
     ToDatabases,
+    /// To every shard, for its part of a search index.
+    ToIndexes,
 }
 
 impl Spec {

@@ -1,0 +1,299 @@
+//! The commands of search indexes, as far as a client's node has a part in them. The Redis model declares them.
+//!
+//! An index has a part in every shard, so the node asks all that are needed itself, also in cluster mode. A [`Gather`] decides
+//! what to ask, and this file carries its messages.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_acl::{CheckedCommand, Rights};
+use quorate_model_redis::commands::search::ONLY_DATABASE_0;
+use quorate_model_redis::request::{self, Access, Work};
+use quorate_model_redis::slot_of;
+use quorate_model_search::{Cursors, Dropping, Fetched, Gather, Output, Page, Refusal, Request, Step};
+use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, Reply, SearchQuery, Token};
+use quorate_store::ClientOutcome;
+
+use super::multi_step::outcomes::Outcomes;
+use super::multi_step::{MultiStep, Next};
+use super::table::CommandSpec;
+use crate::connection::reply::Shape;
+use crate::connection::{CommandContext, NodeView, Part};
+use crate::failure::Handled;
+use crate::wire::{Args, Protocol};
+
+/// JavaScript's integers have 53 bits.
+const CURSOR_ID_END: u128 = 1 << 52;
+/// The most documents that FT.DROPINDEX DD deletes at a time.
+const DELETED_PER_ROUND: usize = 512;
+
+/// The cursors of a node, which all its workers share.
+#[derive(Clone, Debug)]
+pub struct SearchCursors(Arc<Mutex<Cursors>>);
+
+impl SearchCursors {
+    /// Cursors that take at most so much memory together.
+    #[must_use]
+    pub fn new(bytes_max: usize) -> Self {
+        Self(Arc::new(Mutex::new(Cursors::new(bytes_max))))
+    }
+
+    /// Closes those that have been idle for too long.
+    pub fn expire(&self, wall_ms: u64) {
+        self.0.lock().expire(wall_ms);
+    }
+}
+
+impl Default for SearchCursors {
+    fn default() -> Self {
+        Self::new(64 << 20)
+    }
+}
+
+/// Sends a command outside of a transaction.
+pub(crate) fn send(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Handled {
+    if !ctx.node.knows(Feature::Search) {
+        return ctx.reply_error(quorate_model_redis::commands::NEEDS_UPGRADE.as_bytes());
+    }
+    if ctx.routing().database > 0 {
+        return ctx.reply_error(ONLY_DATABASE_0.as_bytes());
+    }
+    match begin(ctx, spec, Vec::from_iter(args.bytes_from(0))) {
+        Ok(handled) => handled,
+        Err(Refusal(text)) => ctx.reply_error(text.as_bytes()),
+    }
+}
+
+fn begin(
+    ctx: &mut CommandContext<'_>,
+    spec: &CommandSpec,
+    mut words: Vec<Bytes>,
+) -> Result<Handled, Refusal> {
+    let (user, id) = (
+        Bytes::copy_from_slice(ctx.client().auth.user_name()),
+        (ctx.unguessable() % CURSOR_ID_END) as u64 + 1,
+    );
+    let is_resp3 = ctx.client().protocol == Protocol::Resp3;
+    let (request, goal) =
+        if spec.name == "ft.dropindex" && Dropping::parse(&words[2..])? == Dropping::WithDocuments {
+            let rows = DELETED_PER_ROUND.min(ctx.window());
+            let request = Request::of_keys(words[1].clone(), rows, prefixes(ctx, spec, Rights::BOTH));
+            words.truncate(2);
+            match at_coordinator(ctx, words) {
+                Ok(drop) => (request, Goal::Delete(drop)),
+                Err(failure) => return Ok(Err(failure)),
+            }
+        } else if spec.writes {
+            return Ok(at_coordinator(ctx, words).map(|part| ctx.send(part, Shape::Plain)));
+        } else {
+            let request = Request::new(
+                words,
+                is_resp3,
+                prefixes(
+                    ctx,
+                    spec,
+                    Rights {
+                        read: true,
+                        write: false,
+                    },
+                ),
+            );
+            let fetched = match spec.name {
+                "ft.cursor" => ctx.node.cursors.0.lock().fetch(request, &user, ctx.wall_ms)?,
+                _ => Fetched::Resume(id, request),
+            };
+            match fetched {
+                Fetched::Resume(id, request) => (request, Goal::Reply(id, user)),
+                Fetched::Reply(reply) => {
+                    ctx.reply(|writer| Shape::Plain.write(&Answer::Reply(reply), writer));
+                    return Ok(Ok(()));
+                }
+            }
+        };
+    let mut search = Search {
+        gather: Gather::new(request)?,
+        goal,
+        phase: Phase::Gathering,
+        listing: ctx.unguessable() as u64 / 2 + 1,
+        answers: Vec::new(),
+        reply: None,
+        outcomes: Outcomes::of_reads(0),
+    };
+    match search.advance(ctx.node, ctx.wall_ms) {
+        Next::Round(parts) => ctx.start(search, parts),
+        _ => unreachable!("a search begins with requests"),
+    }
+    Ok(Ok(()))
+}
+
+/// The request for a command that changes the indexes of all shards.
+fn at_coordinator(ctx: &CommandContext<'_>, words: Vec<Bytes>) -> Result<Part, crate::failure::Failure> {
+    let (_, request) = ctx.address(
+        0,
+        Work::Single(request::Step::command(Vec::new(), words, Access::Write)),
+    )?;
+    Ok(Part::routed(request, ctx.node, ctx.stream()))
+}
+
+/// The prefixes on all of whose keys the client's user has these rights with this command.
+fn prefixes(ctx: &CommandContext<'_>, spec: &CommandSpec, rights: Rights) -> Vec<Bytes> {
+    let command = CheckedCommand {
+        command: spec.name,
+        ..CheckedCommand::default()
+    };
+    match ctx.client().auth.login() {
+        Some(login) if login.allows_all() => vec![Bytes::new()],
+        Some(login) => login
+            .user()
+            .prefixes(&command, rights)
+            .map(Bytes::copy_from_slice)
+            .collect(),
+        None => Vec::new(),
+    }
+}
+
+/// A command that asks the shards in rounds.
+#[derive(Debug)]
+struct Search {
+    gather: Gather,
+    goal: Goal,
+    phase: Phase,
+    /// Names the shards' latest snapshots.
+    listing: u64,
+    /// The messages of the round so far. `None` also stands for a snapshot that is gone.
+    answers: Vec<Option<Bytes>>,
+    /// What a shard has replied in place of a message, with the index of its request. The first one counts.
+    reply: Option<(usize, Reply)>,
+    outcomes: Outcomes,
+}
+
+#[derive(Debug)]
+enum Goal {
+    /// The reply. A cursor gets this id, and belongs to this user.
+    Reply(u64, Bytes),
+    /// The keys are deleted, page by page, and then this request drops the index.
+    Delete(Part),
+}
+
+#[derive(Debug)]
+enum Phase {
+    Gathering,
+    /// With the request for the next page.
+    Deleting(Option<Request>),
+    Dropping,
+}
+
+impl MultiStep for Search {
+    fn take(&mut self, index: usize, outcome: ClientOutcome, node: &NodeView) -> Option<(usize, Part)> {
+        match self.outcomes.record(outcome, node)? {
+            Answer::Reply(reply) if self.reply.as_ref().is_none_or(|(first, _)| index < *first) => {
+                self.reply = Some((index, reply))
+            }
+            Answer::Bulk(message) => *self.answers.get_mut(index)? = Some(message),
+            _ => {}
+        }
+        None
+    }
+
+    fn advance(&mut self, node: &NodeView, wall_ms: u64) -> Next {
+        if let Some(text) = self.outcomes.error() {
+            return Next::error(text);
+        }
+        let is_missing = |reply: &Reply| matches!(reply.tokens().next(), Some(Token::Error(text)) if text.ends_with(b"no such index"));
+        match (
+            std::mem::replace(&mut self.phase, Phase::Gathering),
+            self.reply.take(),
+            &self.goal,
+        ) {
+            // FT.DROPINDEX has words of its own for this.
+            (Phase::Gathering, Some((_, reply)), Goal::Delete(_)) if is_missing(&reply) => {
+                return self.drop_index();
+            }
+            (_, Some((_, reply)), _) => return Next::Reply(Answer::Reply(reply).into()),
+            (Phase::Dropping, ..) => return Next::Reply(Answer::Ok.into()),
+            (Phase::Deleting(None), ..) => return self.drop_index(),
+            (Phase::Deleting(Some(request)), ..) => match Gather::new(request) {
+                Ok(gather) => self.gather = gather,
+                Err(Refusal(text)) => return Next::error(text),
+            },
+            (Phase::Gathering, ..) => {}
+        }
+        let shards = Vec::from_iter(node.routes.iter().map(|route| route.span.first_slot()));
+        match self.gather.advance(std::mem::take(&mut self.answers), &shards) {
+            Step::TakeSnapshots => {
+                self.listing += 1;
+                let work = Work::Snapshot {
+                    view: self.listing,
+                    databases: Vec::new(),
+                };
+                // The command runs alone on its connection, so it needs no ordering and any stream will do.
+                Next::Round(vec![self.limited(Part::routed(
+                    request::Request::of_node(0, work),
+                    node,
+                    self.listing,
+                ))])
+            }
+            Step::Ask {
+                from_snapshots,
+                messages,
+            } => {
+                self.answers = vec![None; messages.len()];
+                let listing = from_snapshots.then_some(self.listing);
+                let part = |(slot, message)| {
+                    let query = Query::Search(Box::new(SearchQuery {
+                        slot,
+                        listing,
+                        message,
+                    }));
+                    self.limited(
+                        Part::to_slot(slot, ForwardBody::Read(query))
+                            .forwarded()
+                            .at_leader(),
+                    )
+                };
+                Next::Round(messages.into_iter().map(part).collect())
+            }
+            Step::Done(Output::Reply(reply)) => Next::Reply(Answer::Reply(reply).into()),
+            Step::Done(Output::Page(page)) => self.take_page(page, node, wall_ms),
+        }
+    }
+}
+
+impl Search {
+    fn limited(&self, part: Part) -> Part {
+        match self.gather.timeout_ms() {
+            Some(timeout_ms) => part.within(timeout_ms),
+            None => part,
+        }
+    }
+
+    fn take_page(&mut self, page: Page, node: &NodeView, wall_ms: u64) -> Next {
+        let request = self.gather.request();
+        if let Goal::Reply(id, user) = &self.goal {
+            let reply = node
+                .cursors
+                .0
+                .lock()
+                .add((*id, user.clone()), request, page, wall_ms);
+            return Next::Reply(Answer::Reply(reply).into());
+        }
+        let delete =
+            |key: Bytes| Part::to_slot(slot_of(&key), ForwardBody::Write(Op::Delete { key })).forwarded();
+        let parts = Vec::from_iter(page.keys().map(delete));
+        if parts.is_empty() {
+            return self.drop_index();
+        }
+        self.phase = Phase::Deleting(request.after(&page));
+        self.outcomes = Outcomes::of_writes(0);
+        Next::Round(parts)
+    }
+
+    fn drop_index(&mut self) -> Next {
+        let Goal::Delete(part) = &self.goal else {
+            unreachable!("only FT.DROPINDEX deletes")
+        };
+        (self.phase, self.outcomes) = (Phase::Dropping, Outcomes::of_writes(0));
+        Next::Round(vec![part.clone()])
+    }
+}
