@@ -23,6 +23,7 @@ mod redis;
 mod router;
 mod scan;
 mod scripts;
+mod search;
 mod sessions;
 mod sorted_sets;
 mod staging;

@@ -240,12 +240,14 @@ impl<'a> Extractor<'a> {
     }
 
     fn finish(self, key: &[u8]) -> Extract {
+        // Redis raises the greatest frequency by one for each field with a vector, and its scores follow from that.
+        let vectors = self.vectors.len() as u32;
         let entry = self
             .draft
             .finish(key, self.head, |head, item| match item.name[0] {
                 WORD | STEM => {
                     let frequency = frequency(self.schema, item);
-                    head.frequency_max = head.frequency_max.max(frequency);
+                    head.frequency_max = head.frequency_max.max(frequency.saturating_add(vectors));
                     head.length =
                         head.length
                             .saturating_add(if item.name[0] == WORD { frequency } else { 0 });

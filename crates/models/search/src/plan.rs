@@ -324,7 +324,6 @@ impl<'a> Builder<'a> {
     fn load(&mut self, property: &Named<'_>) -> Result<(), Refusal> {
         let name = without_sign(property.text);
         let column = match self.schema.field(&name) {
-            _ if name == "*" => return self.load_all(),
             _ if name == "__key" => KEY,
             Some((number, field)) if matches!(field.kind, Kind::Numeric) => {
                 self.add(Origin::Number(sort_key(number)))?

@@ -90,6 +90,10 @@ impl<'a> Scanner<'a> {
         Ok(&self.take(length)[1..length - 1])
     }
 
+    pub(crate) fn depth(&self) -> usize {
+        self.depth
+    }
+
     pub(crate) fn descend(&mut self) -> Result<(), Refusal> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {

@@ -17,8 +17,8 @@ use crate::totals::Totals;
 
 /// How much the weight of a field counts for a stem.
 const STEM_FACTOR: f64 = 0.2;
-/// The parameters of BM25.
-const K1: f64 = 1.2;
+/// The parameters of BM25, with the precision that they have in Redis.
+const K1: f64 = 1.2f32 as f64;
 const B: f64 = 0.5;
 /// So many of the words that fit a pattern add to a score: the first in the order of their bytes. The others only match.
 const EXPANSIONS_MAX: usize = 200;

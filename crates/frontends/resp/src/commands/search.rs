@@ -179,6 +179,8 @@ enum Goal {
 #[derive(Debug)]
 enum Phase {
     Gathering,
+    /// The shards take their snapshots.
+    Opening,
     /// With the request for the next page.
     Deleting(Option<Request>),
     Dropping,
@@ -187,6 +189,7 @@ enum Phase {
 impl MultiStep for Search {
     fn take(&mut self, index: usize, outcome: ClientOutcome, node: &NodeView) -> Option<(usize, Part)> {
         match self.outcomes.record(outcome, node)? {
+            _ if matches!(self.phase, Phase::Opening) => {}
             Answer::Reply(reply) if self.reply.as_ref().is_none_or(|(first, _)| index < *first) => {
                 self.reply = Some((index, reply))
             }
@@ -217,12 +220,12 @@ impl MultiStep for Search {
                 Ok(gather) => self.gather = gather,
                 Err(Refusal(text)) => return Next::error(text),
             },
-            (Phase::Gathering, ..) => {}
+            (Phase::Gathering | Phase::Opening, ..) => {}
         }
         let shards = Vec::from_iter(node.routes.iter().map(|route| route.span.first_slot()));
         match self.gather.advance(std::mem::take(&mut self.answers), &shards) {
             Step::TakeSnapshots => {
-                self.listing += 1;
+                (self.phase, self.listing) = (Phase::Opening, self.listing + 1);
                 let work = Work::Snapshot {
                     view: self.listing,
                     databases: Vec::new(),

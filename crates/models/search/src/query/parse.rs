@@ -44,6 +44,8 @@ pub(super) struct Parser<'a> {
     /// How often VECTOR_RANGE has occurred.
     pub(super) ranges: usize,
     scope: Scope,
+    /// Whether the current operand follows `@field:`.
+    is_in_field: bool,
 }
 
 pub(super) type Parsed = Result<Option<Node>, Refusal>;
@@ -57,6 +59,7 @@ impl Query {
             distances: Vec::new(),
             ranges: 0,
             scope: None,
+            is_in_field: false,
         };
         if let Some(names) = syntax.fields.filter(|names| !names.is_empty()) {
             parser.scope = parser.scope_of(&Vec::from_iter(
@@ -197,11 +200,15 @@ impl<'a> Parser<'a> {
                 self.text.expect(")")?;
                 Ok(node)
             }
+            [b'@', ..] if is_later && self.is_in_field => Err(self.text.syntax_error()),
             [b'@', ..] => self.on_fields(),
             [b'"' | b'\'', ..] => self.phrase(),
             [b'%', ..] => self.fuzzy(),
             [b'w', b'\'', ..] if is_later => self.wildcard(vec![WORD], true).map(Some),
             [b'*', after @ ..] if word_length(after) == 0 && !after.starts_with(b"$") => {
+                if !is_later && self.text.depth() > 1 {
+                    return Err(self.text.syntax_error());
+                }
                 self.text.take(1);
                 Ok(Some(Node::Everything))
             }
@@ -389,12 +396,15 @@ impl<'a> Parser<'a> {
             return self.range(first).map(Some);
         }
         let scope = self.scope_of(&fields);
-        let outer = std::mem::replace(&mut self.scope, scope);
+        let outer = (
+            std::mem::replace(&mut self.scope, scope),
+            std::mem::replace(&mut self.is_in_field, true),
+        );
         let node = self.nested(|parser| match parser.syntax.dialect {
             1 => parser.union(Self::operand),
             _ => parser.operand(),
         });
-        self.scope = outer;
+        (self.scope, self.is_in_field) = outer;
         node
     }
 
@@ -492,7 +502,7 @@ impl<'a> Parser<'a> {
     /// The value of the parameter that comes next, with its `$`.
     pub(super) fn parameter(&mut self) -> Result<&'a [u8], Refusal> {
         if self.syntax.dialect == 1 {
-            return Err(self.text.error("Parameters need DIALECT 2: syntax error"));
+            return Err(self.text.error("Syntax error (parameters need DIALECT 2)"));
         }
         self.text.expect("$")?;
         let name = self.text.word();
