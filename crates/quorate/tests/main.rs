@@ -66,6 +66,7 @@ mod recover;
 mod redis_py;
 mod roles;
 mod script_threads;
+mod search;
 mod sentinel;
 mod single;
 mod six_nodes;

@@ -129,7 +129,8 @@ pub(crate) fn split(txn: &mut Txn<'_>, parent: &Descriptor, child: &Descriptor) 
     Generations::new(parent.sessions).copy_to(txn, child.sessions)?;
     if child.span.as_unsplittable().is_none() {
         key_stats::split(txn, parent.spaces(), child.sessions, child.span.first_slot())?;
-        search::split(txn, parent.space, &parent.span.slots(), child.span.first_slot())?;
+        let slots = parent.span.first_slot()..child.span.slots().end;
+        search::split(txn, parent.space, &slots, child.span.first_slot())?;
     }
     Ok(())
 }

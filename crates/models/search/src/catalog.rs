@@ -11,6 +11,8 @@
 //! 'd' index:u64  ->  the arguments of FT.CREATE after the name, with the fields of FT.ALTER appended
 //! 't' index:u64  ->  the task that fills or removes the index
 //! ```
+//!
+//! Codes such as IX5 name rules in `docs/internals/rules.md`.
 
 use std::ops::Range;
 
@@ -20,6 +22,7 @@ use quorate_model_common::{Space, Txn};
 use quorate_storage::engine::{EngineError, View};
 use serde::{Deserialize, Serialize};
 
+use crate::error::{Refusal, refuse, shown};
 use crate::rounds::{decode, encode};
 use crate::rows::{GROUP_TOTALS, Rows, end_of};
 use crate::schema::Schema;
@@ -133,6 +136,21 @@ impl CatalogRows {
             txn.put(self.task(gone.id), encode(&Task::Remove(Bytes::new())));
         }
         txn.change(self.list().into(), (!new.0.is_empty()).then(|| encode(new)));
+    }
+}
+
+impl Listed {
+    /// Even a count or a score tells of the documents, so a user needs the right to read all that the index may have (IX5).
+    /// `readable` are the prefixes for which it has that.
+    pub(crate) fn check_readable(&self, readable: &[Bytes]) -> Result<(), Refusal> {
+        let is_readable = |prefix: &Bytes| readable.iter().any(|own| prefix.starts_with(own));
+        if !self.prefixes.iter().all(is_readable) {
+            refuse!(
+                "NOPERM this user may not read all keys with the prefixes of the index {}",
+                shown(&self.name)
+            );
+        }
+        Ok(())
     }
 }
 

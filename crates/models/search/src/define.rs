@@ -48,7 +48,8 @@ impl Dropping {
 }
 
 /// Runs FT.CREATE, FT.ALTER, FT.DROPINDEX, FT.ALIASADD, FT.ALIASUPDATE or FT.ALIASDEL on the rows of all `shards`, which are
-/// given by their slots. `id` is a random number.
+/// given by their slots. `id` is a random number. The user may read all keys with the prefixes `readable`, and may change no
+/// index that has others.
 ///
 /// # Errors
 ///
@@ -56,11 +57,12 @@ impl Dropping {
 pub fn define(
     txn: &mut Txn<'_>,
     (space, shards): (Space, &[Range<u16>]),
-    words: &[Bytes],
+    (words, readable): (&[Bytes], &[Bytes]),
     id: u64,
     check_path: &CheckPath,
 ) -> Result<(), Error> {
     let (mut catalog, olds) = catalogs(txn, (space, shards))?;
+    let before = catalog.clone();
     let shards = Vec::from_iter(shards.iter().map(|slots| CatalogRows::new(space, slots)));
     let mut args = Args(words);
     let command = keyword(args.value("FT")?);
@@ -83,6 +85,11 @@ pub fn define(
         },
         _ => change_alias(&mut catalog, &command, name, args.next()).map(|()| None)?,
     };
+    for (one, other) in [(&before, &catalog), (&catalog, &before)] {
+        let is_same = |index: &&Listed| other.position(&index.name).is_ok_and(|at| other.0[at] == **index);
+        let mut changed = one.0.iter().filter(|index| !is_same(index));
+        changed.try_for_each(|index| index.check_readable(readable))?;
+    }
     if catalog.0.len() > INDEXES_MAX || encode(&catalog).len() > CATALOG_BYTES_MAX {
         refuse!(
             "ERR a cluster has at most {INDEXES_MAX} indexes, with 1 MiB of names, aliases and prefixes together"

@@ -4,7 +4,7 @@
 //! so, and the document's *entry* lists all its items.
 //!
 //! ```text
-//! 't' space:u32 index:u64, followed by:
+//! 'j' space:u32 index:u64, followed by:
 //!
 //! 'e' id                        ->  the entry of a document
 //! 'w' word 0 id                     a word of any text field
@@ -32,7 +32,7 @@ use quorate_request::slot_of;
 use siphasher::sip128::SipHasher13;
 
 /// First byte of a row of an index.
-pub const INDEX: u8 = b't';
+pub const INDEX: u8 = b'j';
 
 /// The first bytes of the names of items, which are also those of their postings.
 pub(crate) const FAILURE: u8 = b'!';

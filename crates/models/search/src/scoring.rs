@@ -174,7 +174,7 @@ impl<'a> Scorer<'a> {
     pub(crate) fn of_item(&self, schema: &Schema, head: &Head, item: Item<'_>) -> f64 {
         let rarity = self.rarities.get(item.name).copied().unwrap_or(0.0);
         match item.name[0] {
-            MISSING => self.of_filter(head),
+            MISSING => 0.0,
             TAG => self.of_term(head, 1.0, rarity),
             _ => self.of_term(head, frequency(schema, item).into(), rarity),
         }
@@ -185,7 +185,7 @@ impl<'a> Scorer<'a> {
         self.of_term(head, 1.0, 1.0)
     }
 
-    /// What a condition on a number, a place or a missing field adds.
+    /// What a condition on a number or a place adds.
     pub(crate) fn of_filter(&self, head: &Head) -> f64 {
         if self.formula == Formula::StandardBm25 {
             0.0

@@ -1,6 +1,4 @@
 //! Answers one message of a node (`rounds`) from a snapshot of a shard.
-//!
-//! Codes such as IX5 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
@@ -9,7 +7,7 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
 use crate::aggregate::Memory;
-use crate::catalog::{CatalogRows, Definition, Listed, stored_schema};
+use crate::catalog::{CatalogRows, Definition, stored_schema};
 use crate::command::Command;
 use crate::error::{Error, Refusal, refuse, shown};
 use crate::index::Index;
@@ -107,7 +105,7 @@ fn answer(
         (Command::TagValues(_), None) => refuse!("Unknown Index name"),
         (_, None) => refuse!("{}: no such index", shown(name)),
     };
-    check_readable(&listed, request)?;
+    listed.check_readable(&request.readable)?;
 
     let behind = |reason: String| match round {
         Round::Describe => Told::Behind.into(),
@@ -195,16 +193,4 @@ fn whole(
             Output::Reply(hits.reply(total, &rows, &hits.load(index, &keys, &memory)?, is_resp3))
         }
     })
-}
-
-/// Even a count or a score tells of the documents, so a user needs the right to read all that the index may have (IX5).
-fn check_readable(index: &Listed, request: &Request) -> Result<(), Refusal> {
-    let is_readable = |prefix: &&Bytes| request.readable.iter().any(|own| prefix.starts_with(own));
-    match index.prefixes.iter().find(|prefix| !is_readable(prefix)) {
-        Some(_) => refuse!(
-            "NOPERM this user may not read all keys with the prefixes of the index {}",
-            shown(&index.name)
-        ),
-        None => Ok(()),
-    }
 }

@@ -1,6 +1,8 @@
 //! Maps a command and its arguments to the ACL permissions that it needs: the command, its keys and its channels.
 //!
 //! Quorate's own commands need the permission of the closest Redis command, or one named after their subcommand.
+//!
+//! Codes such as IX5 name rules in `docs/internals/rules.md`.
 
 use quorate_acl::{Channels, CheckedCommand, Denial, Rights, Space, User};
 use quorate_api::survey_right;
@@ -148,15 +150,15 @@ pub(crate) fn check(user: &User, spec: &CommandSpec, args: &Args) -> Result<(), 
     }
 }
 
-/// What a command needs besides [`check`] inside a transaction or a script. A query runs there without a look at the prefixes
-/// of its index, so its user must be allowed to read all keys (IX5).
+/// What a command needs besides [`check`] inside a transaction or a script. A command of search runs there without a look at the
+/// prefixes of its index, so its user must be allowed to read all keys (IX5).
 pub(crate) fn check_nested(user: &User, spec: &CommandSpec) -> Result<(), Refused> {
     let request = CheckedCommand {
         command: spec.name,
         ..CheckedCommand::default()
     };
     match spec.route {
-        Route::ToIndexes if !spec.writes && !user.may_read_any_key(&request) => {
+        Route::ToIndexes if !user.may_read_any_key(&request) => {
             Err(Refused::Denied(Denial::Key(0), b"*".to_vec()))
         }
         _ => Ok(()),

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_acl::{CheckedCommand, Rights};
 use quorate_model_redis::commands::search::ONLY_DATABASE_0;
+use quorate_model_redis::commands::spec::Internal;
 use quorate_model_redis::request::{self, Access, Work};
 use quorate_model_redis::slot_of;
 use quorate_model_search::{Cursors, Dropping, Fetched, Gather, Output, Page, Refusal, Request, Step};
@@ -25,6 +26,10 @@ use crate::wire::{Args, Protocol};
 
 /// JavaScript's integers have 53 bits.
 const CURSOR_ID_END: u128 = 1 << 52;
+const READ: Rights = Rights {
+    read: true,
+    write: false,
+};
 /// The most documents that FT.DROPINDEX DD deletes at a time.
 const DELETED_PER_ROUND: usize = 512;
 
@@ -80,25 +85,14 @@ fn begin(
             let rows = DELETED_PER_ROUND.min(ctx.window());
             let request = Request::of_keys(words[1].clone(), rows, prefixes(ctx, spec, Rights::BOTH));
             words.truncate(2);
-            match at_coordinator(ctx, words) {
+            match at_coordinator(ctx, spec, words) {
                 Ok(drop) => (request, Goal::Delete(drop)),
                 Err(failure) => return Ok(Err(failure)),
             }
         } else if spec.writes {
-            return Ok(at_coordinator(ctx, words).map(|part| ctx.send(part, Shape::Plain)));
+            return Ok(at_coordinator(ctx, spec, words).map(|part| ctx.send(part, Shape::Plain)));
         } else {
-            let request = Request::new(
-                words,
-                is_resp3,
-                prefixes(
-                    ctx,
-                    spec,
-                    Rights {
-                        read: true,
-                        write: false,
-                    },
-                ),
-            );
+            let request = Request::new(words, is_resp3, prefixes(ctx, spec, READ));
             let fetched = match spec.name {
                 "ft.cursor" => ctx.node.cursors.0.lock().fetch(request, &user, ctx.wall_ms)?,
                 _ => Fetched::Resume(id, request),
@@ -128,11 +122,19 @@ fn begin(
 }
 
 /// The request for a command that changes the indexes of all shards.
-fn at_coordinator(ctx: &CommandContext<'_>, words: Vec<Bytes>) -> Result<Part, crate::failure::Failure> {
-    let (_, request) = ctx.address(
-        0,
-        Work::Single(request::Step::command(Vec::new(), words, Access::Write)),
-    )?;
+fn at_coordinator(
+    ctx: &CommandContext<'_>,
+    spec: &CommandSpec,
+    words: Vec<Bytes>,
+) -> Result<Part, crate::failure::Failure> {
+    let readable = prefixes(ctx, spec, READ);
+    let step = if readable.iter().any(Bytes::is_empty) {
+        request::Step::command(Vec::new(), words, Access::Write)
+    } else {
+        let count = Bytes::from(readable.len().to_string());
+        request::Step::internal(Internal::DefineIndex, [vec![count], readable, words].concat())
+    };
+    let (_, request) = ctx.address(0, Work::Single(step))?;
     Ok(Part::routed(request, ctx.node, ctx.stream()))
 }
 

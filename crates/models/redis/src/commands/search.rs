@@ -49,6 +49,9 @@ commands! {
     /// Remove another name of an index
     "ft.aliasdel" "alias" => define { arity: 2, flags: "write", frees: Always, order: Plain, }
 
+    /// Change only an index whose keys the user may read
+    DefineIndex => define_within { arity: -4, flags: "write denyoom", order: Plain, }
+
     /// List the indexes
     "ft._list" => list { arity: 1, }
 
@@ -113,8 +116,23 @@ fn all_shards(keys: &Keys<'_, '_>) -> Result<(Space, Vec<std::ops::Range<u16>>),
 }
 
 fn define(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    change_catalog(keys, (args.0, &[Bytes::new()]), reply)
+}
+
+fn define_within(keys: &mut Keys<'_, '_>, args: &Args<'_>, reply: &mut ReplyWriter) -> Done {
+    let count = str::from_utf8(args.get(1)?)
+        .ok()
+        .and_then(|count| count.parse().ok());
+    let Some((readable, words)) = count.and_then(|count| args.from(2).split_at_checked(count)) else {
+        return Err(Failure::new("ERR syntax error").into());
+    };
+    change_catalog(keys, (words, readable), reply)
+}
+
+/// `command` has its words, and the prefixes of the keys that its user may read.
+fn change_catalog(keys: &mut Keys<'_, '_>, command: (&[Bytes], &[Bytes]), reply: &mut ReplyWriter) -> Done {
     let ((space, shards), id) = (all_shards(keys)?, keys.random.next_u64());
-    search::define(keys.txn, (space, &shards), args.0, id, &|path| {
+    search::define(keys.txn, (space, &shards), command, id, &|path| {
         Ok(parse_path(path).map(drop)?)
     })?;
     reply.ok();

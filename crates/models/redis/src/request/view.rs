@@ -88,7 +88,9 @@ impl Scope {
                 StepView::Command(words) if commands::reaches_further(database, words) => {
                     return Self::AllKeys;
                 }
-                StepView::Internal(Internal::FlushTheRest, _) if database == 0 => return Self::AllKeys,
+                StepView::Internal(Internal::FlushTheRest | Internal::DefineIndex, _) if database == 0 => {
+                    return Self::AllKeys;
+                }
                 step if step.is_on_stored_code() => uses_code = true,
                 _ => uses_data = true,
             }

@@ -43,10 +43,10 @@ pub fn export<V: View + ?Sized>(
         (GARBAGE, data),
         (COUNT, data),
         (CATALOG, data),
+        (INDEX, data),
         (GENERATIONS, sessions),
         (PREPARED, sessions),
         (SESSION, sessions),
-        (INDEX, data),
         (ANSWER, sessions),
         (EXPIRY, data),
     ];

@@ -351,34 +351,44 @@ impl World {
 
 #[test]
 fn answers_are_those_of_a_scan_on_every_layout() {
-    for seed in 0..quorate_testing::effort(12, 300) {
-        let mut world = World {
-            random: Rng::new(seed),
-            is_json: seed % 2 == 1,
-            clusters: [
-                Shards::new(&[0], 1 << 20),
-                Shards::new(&[0, 5000], [0, 2 << 10, 1 << 20][seed as usize % 3]),
-            ],
-            keys: BTreeMap::new(),
-        };
-        (0..150).for_each(|_| world.write());
-        let create = format!("FT.CREATE index {}", world.schema());
-        world.run(&create);
-        for _ in 0..600 {
-            match world.random.below(100) {
-                0 => drop((world.run("FT.DROPINDEX index"), world.run(&create))),
-                1..6 => world.reshape(),
-                6..14 => world.clusters[1].step(world.random.below(SLOTS.into()) as u16, 100),
-                14..24 => world.pass_time(),
-                24..55 => world.query(),
-                _ => world.write(),
-            }
+    (0..quorate_testing::effort(12, 300)).for_each(run);
+}
+
+/// Also the entry point for mutation testing.
+pub(crate) fn run(seed: u64) {
+    let mut world = World {
+        random: Rng::new(seed),
+        is_json: seed % 2 == 1,
+        clusters: [
+            Shards::new(&[0], 1 << 20),
+            Shards::new(&[0, 5000], [0, 2 << 10, 1 << 20][seed as usize % 3]),
+        ],
+        keys: BTreeMap::new(),
+    };
+    (0..150).for_each(|_| world.write());
+    let create = format!("FT.CREATE index {}", world.schema());
+    world.run(&create);
+    for _ in 0..600 {
+        match world.random.below(100) {
+            0 => drop((world.run("FT.DROPINDEX index"), world.run(&create))),
+            1..6 => world.reshape(),
+            6..14 => world.clusters[1].step(world.random.below(SLOTS.into()) as u16, 100),
+            14..24 => world.pass_time(),
+            24..55 => world.query(),
+            _ => world.write(),
         }
-        world.run(&format!("FT.CREATE anew {}", world.schema()));
-        for cluster in &mut world.clusters {
-            cluster.finish_tasks();
-            let indexes = cluster.index_rows();
-            assert!(indexes.len() == 2 && indexes[0] == indexes[1], "seed {seed}");
+    }
+    world.run(&format!("FT.CREATE anew {}", world.schema()));
+    for cluster in &mut world.clusters {
+        cluster.finish_tasks();
+        let indexes = cluster.index_rows();
+        assert!(indexes.len() == 2 && indexes[0] == indexes[1], "seed {seed}");
+        cluster.readable = vec!["no such prefix".into()];
+        for command in ["FT.SEARCH index *", "FT.DROPINDEX index"] {
+            assert!(
+                cluster.run(command).starts_with("-NOPERM"),
+                "seed {seed}: {command}"
+            );
         }
     }
 }

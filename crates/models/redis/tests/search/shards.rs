@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_model_redis::{
-    Documents, EntryTime, Generations, Txn, apply, commands, index_range, key_of_row, slot_of,
+    Documents, EntryTime, Generations, Space, Txn, apply, commands, index_range, key_of_row, slot_of,
 };
 use quorate_model_search::tasks::{self, Pending};
 use quorate_model_search::{
@@ -12,14 +12,13 @@ use quorate_model_search::{
 };
 use quorate_proto::{Op, Reply, Run, Token};
 use quorate_request::SLOTS;
-use quorate_storage::engine::{Pair, View};
+use quorate_storage::engine::{Engine, ModelDisk, ModelEngine, Pair, View};
 
-use crate::model::{MapView, SPACE};
-
+const SPACE: Space = Space(7);
 const DOCUMENTS: Documents = Documents(SPACE);
 
 pub(super) struct Shards {
-    view: MapView,
+    view: ModelEngine,
     /// The first slot of each shard.
     pub(super) borders: Vec<u16>,
     /// The same as the client's node knows them.
@@ -69,7 +68,7 @@ pub(super) fn texts(reply: &Reply) -> Vec<String> {
 impl Shards {
     pub(super) fn new(borders: &[u16], cache_bytes: usize) -> Self {
         Self {
-            view: MapView::default(),
+            view: ModelEngine::open(&ModelDisk::new()).unwrap(),
             borders: borders.to_vec(),
             known: borders.to_vec(),
             now_ms: 1_000,
@@ -97,7 +96,7 @@ impl Shards {
         let mut txn = Txn::new(&self.view);
         let result = change(self, &mut txn);
         let batch = txn.into_batch();
-        self.view.write(batch);
+        self.view.write(batch).unwrap();
         result
     }
 
@@ -157,7 +156,13 @@ impl Shards {
         self.last_id += 1;
         self.change(|shards, txn| {
             let all = Vec::from_iter(shards.borders.iter().map(|border| shards.slots_around(*border)));
-            match search::define(txn, (SPACE, &all), words, shards.last_id, &|_| Ok(())) {
+            match search::define(
+                txn,
+                (SPACE, &all),
+                (words, &shards.readable),
+                shards.last_id,
+                &|_| Ok(()),
+            ) {
                 Ok(()) => Reply::of(|reply| reply.ok()),
                 Err(Error::Refused(refusal)) => refusal.into(),
                 Err(Error::Engine(error)) => panic!("{error}"),

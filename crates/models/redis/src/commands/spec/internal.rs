@@ -71,6 +71,9 @@ internal_operations! {
     /// Empties the databases in the shard of slot 0, and at the coordinator database 0 too. Its argument has a bit for
     /// each database on a dedicated shard, which the sender empties itself. It fails if the sender has missed one.
     FlushTheRest = "flush the rest",
+    /// A command that defines search indexes, from a user who may not read all keys. Its arguments are a count, so many
+    /// prefixes of the keys that the user may read, and the command.
+    DefineIndex = "define index",
     /// A RESTORE that accepts streams. Plain RESTORE must keep refusing them, as it did in the entries that older
     /// releases have logged.
     RestoreStream = "restore stream",
