@@ -50,6 +50,8 @@ counts! {
         digests: u64,
         /// Collections that were stored in several rows when a replica's rows were checked.
         spread: u64,
+        /// Parts of search indexes that were compared with ones built anew.
+        indexes: u64,
         /// Checked operations on key groups.
         groups: GroupCounts,
         /// Checked scripts, blocking commands and pub/sub messages.
@@ -320,6 +322,8 @@ counts! {
         scripts: u64,
         /// Blocking pops that found something.
         pops: u64,
+        /// Searches that found documents.
+        searches: u64,
         /// Flushes.
         flushes: u64,
         /// Backups.

@@ -202,6 +202,8 @@ fn assert_transactions_are_judged(summary: &Summary, runs: u64) {
         seen.unknown,
         seen.scripts,
         seen.pops,
+        seen.searches / 10,
+        summary.counts.indexes,
         seen.flushes,
         seen.backups,
         seen.watches_held,

@@ -117,6 +117,13 @@ mod pushes;
 #[path = "../../../../models/redis/tests/redis/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
 mod redis_commands;
+#[path = "../../../../models/redis/tests/search"]
+#[allow(dead_code, unused_imports, reason = "its tests are not compiled here")]
+mod indexes {
+    mod naive;
+    pub(crate) mod random;
+    mod shards;
+}
 #[path = "../../../sim/tests/lab/repairs.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod repairs;
@@ -253,6 +260,7 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
         }),
         "restores" => component(&mut || restores::cuts::run(seed)),
         "revisions" => component(&mut redis_commands::corrected::run_before_and_after_8_8),
+        "search" => component(&mut || indexes::random::run(seed)),
         "sentinel" => component(&mut || sentinel_election::run(seed)),
         "usage" => component(&mut || scheduling::run(seed)),
         "sessions" => component(&mut || {

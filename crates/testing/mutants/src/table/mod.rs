@@ -45,6 +45,7 @@ mod restores;
 mod revisions;
 mod scheduling;
 mod scripts;
+mod search;
 mod sentinel;
 mod shards;
 mod sizes;
@@ -83,6 +84,7 @@ mod zones;
 /// - `revisions`: commands whose results depend on the cluster version, `crates/models/redis/tests/redis/corrected.rs`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
+/// - `search`: random documents and queries beside a scan of all documents, `crates/models/redis/tests/search/random.rs`
 /// - `sentinel`: the election of the Sentinels' master, `crates/frontends/resp/tests/sentinel_election.rs`
 /// - `sessions`: clients' sessions without sockets, `crates/frontends/resp/tests/session_streams.rs`, `cross_shard.rs`, `own_answers.rs`, `pushes.rs` and `unblocking.rs`
 /// - `routes`: one random program by every route, `crates/testing/sim/tests/routes`
@@ -92,7 +94,7 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 35] = [
+pub const COMPONENT_SUITES: [&str; 36] = [
     "admission",
     "bad-disks",
     "archiver",
@@ -120,6 +122,7 @@ pub const COMPONENT_SUITES: [&str; 35] = [
     "routes",
     "scenes",
     "schedulers",
+    "search",
     "sentinel",
     "sessions",
     "sizes",
@@ -210,6 +213,7 @@ pub fn mutants() -> Vec<Mutant> {
         restores::MUTANTS,
         revisions::MUTANTS,
         scripts::MUTANTS,
+        search::MUTANTS,
         sentinel::MUTANTS,
     ]
     .concat()

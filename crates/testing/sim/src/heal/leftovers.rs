@@ -64,7 +64,7 @@ pub(super) fn unswept(cluster: &Cluster) -> Result<Option<String>, Violation> {
             continue;
         };
         let (start, end) = spaces.only.unwrap_or((0, SLOTS));
-        let [.., marks] = kv::slot_ranges(spaces.data, start, end);
+        let [_, _, _, marks, _] = kv::slot_ranges(spaces.data, start, end);
         for (start, end) in [marks, kv::database_ranges::garbage(spaces.sessions)] {
             if let Some(found) = store.engine().scan(&start, &end).next() {
                 let (mark, _) = found.map_err(Violation::unreadable)?;

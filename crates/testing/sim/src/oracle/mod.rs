@@ -13,6 +13,7 @@
 //! | leader completeness | Raft 5.4 | `leader_completeness` |
 //! | state machine safety | Raft 5.4.3 | `state_machine` |
 //! | the rows of collections and databases fit together | | `structure` |
+//! | each search index equals one that is built anew | | `indexes` |
 //! | the counts of keys are those of a scan | | `key_counts` |
 //! | a shard's time never goes back | T1 | `shard_time` |
 //! | one lease at a time, and none before the term's first entry | rules L | `leases` |
@@ -35,6 +36,7 @@ mod configs;
 pub(crate) mod coverage;
 mod durability;
 mod election_safety;
+mod indexes;
 mod key_counts;
 mod leader_completeness;
 mod leases;

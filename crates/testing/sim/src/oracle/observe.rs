@@ -16,7 +16,7 @@ use quorate_store::{ClientOutcome, ReplicaStatus, replicas_wanted};
 use super::configs::decides;
 use super::leases::{Leases, Standing};
 use super::mirror::hash_of;
-use super::{Oracles, coverage, key_counts, log_bounds, releases, structure};
+use super::{Oracles, coverage, indexes, key_counts, log_bounds, releases, structure};
 use crate::cluster::{Cluster, Process, Turn, node_of};
 use crate::plan::{Fault, Plan};
 use crate::violation::Violation;
@@ -442,13 +442,19 @@ impl Oracles {
             && let Some(of) = process.store_of(shard).descriptor(shard)
         {
             let engine = process.first().engine();
-            let spread = key_counts::check(engine, of.spaces(), &of.span.slots())
-                .and_then(|()| structure::check(engine, of.spaces()))
+            let (spread, indexes) = key_counts::check(engine, of.spaces(), &of.span.slots())
+                .and_then(|()| {
+                    Ok((
+                        structure::check(engine, of.spaces())?,
+                        indexes::check(engine, of.space, &of.span.slots())?,
+                    ))
+                })
                 .map_err(|violation| {
                     let detail = format!("shard {shard} on node {}: {}", node + 1, violation.detail);
                     Violation::new(violation.property, detail)
                 })?;
             cluster.sim.counts.spread += spread;
+            cluster.sim.counts.indexes += indexes;
         }
         self.state_machine
             .digest((node, shard), applied.index, digest ^ applied.stamp_ms)?;

@@ -6,11 +6,12 @@
 //! WATCHMARK is a WATCH that returns *marks*, which IFUNCHANGED checks inside MULTI on any connection.
 
 use quorate_client_core::resp::Reply;
+use quorate_model_redis::commands::NEEDS_UPGRADE;
 use quorate_resp::PipelineOrder;
 
 use super::commands::{Command, Key, KeySet, LISTS, TAGS, Words, text, words};
 use super::harness::{Action, Harness};
-use super::model::NO_SUCH_KEY;
+use super::model::is_reply;
 use super::serial::{Outcome, SERIALIZABLE};
 use crate::violation::Violation;
 
@@ -70,14 +71,14 @@ impl Client {
     fn outcome(&self, reply: Option<&(u64, Reply)>) -> Result<Outcome, Violation> {
         let error = match reply {
             None => return Ok(Outcome::Unknown),
-            Some((_, Reply::Error(error))) if error != NO_SUCH_KEY => error,
+            Some((_, Reply::Error(error))) if !is_reply(error) => error,
             Some((at_us, reply)) => return Ok(Outcome::Done(*at_us, Some(text(reply)))),
         };
         self.harness.shared().counts.errors += 1;
         match error.split(' ').next() {
             Some("UNKNOWN") => Ok(Outcome::Unknown),
-            Some("NOTAPPLIED" | "CLUSTERDOWN") => Ok(Outcome::NotApplied),
-            _ if error.starts_with(FROM_FUTURE) => Ok(Outcome::NotApplied),
+            Some("NOTAPPLIED" | "CLUSTERDOWN" | "TRYAGAIN") => Ok(Outcome::NotApplied),
+            _ if error.starts_with(FROM_FUTURE) || error == NEEDS_UPGRADE => Ok(Outcome::NotApplied),
             _ => Violation::err(STATED_REASON, error.clone()),
         }
     }

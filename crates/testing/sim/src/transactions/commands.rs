@@ -1,5 +1,5 @@
 //! The commands of the simulator's workload for cross-shard transactions, and their translation into Redis arguments.
-//! They use the ten keys of a `KeySet`, and a key's index decides its type.
+//! They use the keys of a `KeySet`, and a key's index decides its type.
 
 use std::ops::Range;
 
@@ -16,8 +16,11 @@ pub(super) const STRINGS: Range<Key> = 0..4;
 pub(super) const EXPIRING: Key = 4;
 pub(super) const LISTS: Range<Key> = 5..8;
 pub(super) const SORTED_SETS: Range<Key> = 8..10;
+/// The number of keys that are no documents.
 pub(super) const KEYS: usize = SORTED_SETS.end;
-/// The number of hash tags. Two keys share each tag.
+/// The hashes in the set's search index. A SET can turn one into a string.
+pub(super) const DOCUMENTS: Range<Key> = KEYS..KEYS + 4;
+/// The number of hash tags. Several keys share each tag.
 pub(super) const TAGS: usize = 5;
 
 pub(super) const TOKEN_BYTES: usize = 6;
@@ -103,6 +106,15 @@ pub(super) enum Command {
     /// KEYS, with a pattern that matches only this key.
     Find(Key),
     Flush,
+    /// HSET of a document, whose number and vector follow from the token.
+    Put(Key, Token),
+    /// FT.CREATE and FT.DROPINDEX of the set's index.
+    CreateIndex,
+    DropIndex,
+    /// FT.SEARCH for all documents, by their numbers.
+    Search,
+    /// FT.SEARCH for the two whose vectors are shortest.
+    Nearest,
     /// A script that appends to a string which it chooses by the length of this key.
     Follow(Key, Token),
     /// A script that declares only this many of its keys.
@@ -120,7 +132,11 @@ impl Command {
     /// The keys that the command declares.
     pub(super) fn keys(&self) -> Vec<Key> {
         match self {
-            Self::Read(key) | Self::Add(key, _) | Self::Set(key, _) | Self::Follow(key, _) => vec![*key],
+            Self::Read(key)
+            | Self::Add(key, _)
+            | Self::Set(key, _)
+            | Self::Follow(key, _)
+            | Self::Put(key, _) => vec![*key],
             Self::SetExpiring(..) => vec![EXPIRING],
             Self::MGet(keys)
             | Self::MSet(keys, _)
@@ -128,7 +144,12 @@ impl Command {
             | Self::Del(keys)
             | Self::Pop(keys) => keys.clone(),
             Self::Copy(a, b) | Self::Rename(a, b) | Self::Move(a, b) | Self::Unite(a, b) => vec![*a, *b],
-            Self::Find(_) | Self::Flush => Vec::new(),
+            Self::Find(_)
+            | Self::Flush
+            | Self::CreateIndex
+            | Self::DropIndex
+            | Self::Search
+            | Self::Nearest => Vec::new(),
             Self::Script(declared, commands) => {
                 commands.iter().flat_map(Self::keys).take(*declared).collect()
             }
@@ -143,6 +164,7 @@ impl Command {
                 commands.iter().flat_map(Self::used_keys).collect()
             }
             Self::Find(key) => vec![*key],
+            Self::Search | Self::Nearest => DOCUMENTS.collect(),
             _ => self.keys(),
         }
     }
@@ -157,7 +179,12 @@ impl Command {
 
     pub(super) fn writes(&self) -> bool {
         match self {
-            Self::Read(_) | Self::MGet(_) | Self::Exists(_) | Self::Find(_) => false,
+            Self::Read(_)
+            | Self::MGet(_)
+            | Self::Exists(_)
+            | Self::Find(_)
+            | Self::Search
+            | Self::Nearest => false,
             Self::Script(_, commands) | Self::Multi(commands) => commands.iter().any(Self::writes),
             _ => true,
         }
@@ -214,6 +241,26 @@ impl Command {
             Self::Unite(into, _) => set.words(&format!("zunionstore {} 2", set.name(*into)), &keys, ""),
             Self::Find(key) => words(&format!("keys *k{key}:{}", set.number)),
             Self::Flush => words("flushdb"),
+            Self::Put(_, token) => around("hset", &format!("set {} n {token} v {token:05}", set.number)),
+            Self::CreateIndex => set.words(
+                &format!("ft.create i{} prefix {}", set.number, DOCUMENTS.len()),
+                &Vec::from_iter(DOCUMENTS),
+                "schema set tag n numeric v vector flat 6 type uint8 dim 5 distance_metric l2",
+            ),
+            Self::DropIndex => words(&format!("ft.dropindex i{}", set.number)),
+            // A prefix also covers the keys of some later sets, which the tag leaves out.
+            Self::Search => words(&format!(
+                "ft.search i{0} @set:{{{0}}} sortby n return 1 n",
+                set.number
+            )),
+            Self::Nearest => {
+                let mut words = words(&format!(
+                    "ft.search i{} nocontent params 2 v 00000 dialect 2",
+                    set.number
+                ));
+                words.insert(2, format!("@set:{{{}}}=>[knn 2 @v $v]", set.number));
+                words
+            }
             Self::Follow(_, token) => eval(
                 FOLLOW,
                 set.words(&token_text(*token), &Vec::from_iter(STRINGS), ""),

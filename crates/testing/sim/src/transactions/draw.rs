@@ -1,10 +1,10 @@
 //! Generates random commands for the simulator's workload for cross-shard transactions. A key is an index into a set
-//! of ten keys in several slots, and each write stores a unique *token*. A script that declares too few of its keys
+//! of keys in several slots, and each write stores a unique *token*. A script that declares too few of its keys
 //! makes the server find the others as it runs.
 
 use std::ops::Range;
 
-use super::commands::{Command, EXPIRING, KEYS, Key, LISTS, SORTED_SETS, STRINGS, Token};
+use super::commands::{Command, DOCUMENTS, EXPIRING, KEYS, Key, LISTS, SORTED_SETS, STRINGS, Token};
 use crate::rng::Rng;
 
 pub(super) struct Draw {
@@ -122,6 +122,31 @@ impl Draw {
     pub(super) fn read_only_script(&mut self) -> Command {
         let count = self.rng.range(1, 3);
         Command::Script(self.key(0..4), (0..count).map(|_| self.read()).collect())
+    }
+
+    fn put(&mut self) -> Command {
+        Command::Put(self.key(DOCUMENTS), self.token())
+    }
+
+    /// A write of documents, on any route.
+    pub(super) fn of_documents(&mut self) -> Command {
+        match self.rng.below(16) {
+            0 => Command::Set(self.key(DOCUMENTS), self.token()),
+            1 | 2 => Command::Del(self.keys(DOCUMENTS)),
+            3 => self.pair(DOCUMENTS, Command::Copy),
+            4 => self.pair(DOCUMENTS, Command::Rename),
+            5..9 => Command::Multi(vec![self.put(), self.put(), self.single()]),
+            9 | 10 => Command::Script(self.key(0..3), vec![self.put(), self.put()]),
+            _ => self.put(),
+        }
+    }
+
+    pub(super) fn search(&mut self) -> Command {
+        if self.rng.one_in(3) {
+            Command::Nearest
+        } else {
+            Command::Search
+        }
     }
 
     pub(super) fn any(&mut self) -> Command {

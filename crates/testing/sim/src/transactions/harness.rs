@@ -177,7 +177,13 @@ impl Harness {
                 counts.pops += u64::from(matches!(record.command, Command::Pop(_)));
                 counts.flushes += u64::from(record.command == Command::Flush);
             }
-            Outcome::Done(..) => counts.reads += 1,
+            Outcome::Done(_, ref reply) => {
+                counts.reads += 1;
+                counts.searches += u64::from(
+                    record.command == Command::Search
+                        && reply.as_ref().is_some_and(|reply| reply.contains("[n ")),
+                );
+            }
             Outcome::Unknown if record.command.writes() => {
                 counts.unknown += 1;
                 used.1 += usize::from(record.set == *set);

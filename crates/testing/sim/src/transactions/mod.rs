@@ -72,6 +72,7 @@ impl Transactions {
         if harness.plan.writers > 0 {
             all.begin(cluster, programs::reader(harness.clone()));
             all.begin(cluster, programs::reader(harness.clone()));
+            all.begin(cluster, programs::indexer(harness.clone()));
             all.begin(cluster, locks::lock_holder(harness.clone()));
             all.begin(cluster, programs::operator(harness));
         }

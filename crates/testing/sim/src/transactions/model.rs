@@ -2,15 +2,34 @@
 //! with the store.
 
 use super::commands::{
-    Command, EXPIRING, KEYS, Key, KeySet, LISTS, SORTED_SETS, STRINGS, TOKEN_BYTES, Token, array, token_text,
+    Command, DOCUMENTS, EXPIRING, Key, KeySet, LISTS, SORTED_SETS, STRINGS, TOKEN_BYTES, Token, array,
+    token_text,
 };
 
-pub(super) const NO_SUCH_KEY: &str = "ERR no such key";
+const NO_SUCH_KEY: &str = "ERR no such key";
+const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+const INDEX_EXISTS: &str = "Index already exists";
+const UNKNOWN_INDEX: &str = "Unknown Index name";
+const NO_SUCH_INDEX: &str = "no such index";
+
+/// Whether an error is a reply that a single Redis gives too.
+pub(super) fn is_reply(error: &str) -> bool {
+    [
+        NO_SUCH_KEY,
+        WRONG_TYPE,
+        INDEX_EXISTS,
+        UNKNOWN_INDEX,
+        NO_SUCH_INDEX,
+    ]
+    .iter()
+    .any(|text| error.ends_with(text))
+}
 
 #[derive(Clone, Hash, Debug, Default)]
 pub(super) struct Redis {
-    /// Empty if the key does not exist.
-    values: [Vec<Token>; KEYS],
+    /// Empty if the key does not exist. A document has one token, and a string in its place has that twice.
+    values: [Vec<Token>; DOCUMENTS.end],
+    has_index: bool,
     /// Whether [`EXPIRING`] has a deadline.
     has_deadline: bool,
     /// The keys that have not changed since a transaction began to watch them, sorted.
@@ -79,11 +98,33 @@ impl Redis {
         keys.iter().filter(|key| self.has(**key)).count().to_string()
     }
 
+    /// The first `most` documents in some order, with their number.
+    fn search(
+        &self,
+        set: KeySet,
+        order: fn(Token) -> Token,
+        most: usize,
+        show: fn(String, Token) -> String,
+    ) -> String {
+        let documents = DOCUMENTS.filter(|key| self.values[*key].len() == 1);
+        let mut found = Vec::from_iter(
+            documents.map(|key| (order(self.values[key][0]), set.name(key), self.values[key][0])),
+        );
+        found.sort_unstable();
+        found.truncate(most);
+        array(
+            [found.len().to_string()]
+                .into_iter()
+                .chain(found.into_iter().map(|(_, key, token)| show(key, token))),
+        )
+    }
+
     /// Runs a command and returns its reply.
     pub(super) fn run(&mut self, command: &Command, set: KeySet) -> String {
         match *command {
             Command::Read(key) => self.read(key),
             Command::Add(key, token) => self.add(key, token).to_string(),
+            Command::Set(key, token) if DOCUMENTS.contains(&key) => self.fill([key], &[token; 2]),
             Command::Set(key, token) => self.fill([key], &[token]),
             Command::SetExpiring(token, _) => {
                 self.replace(EXPIRING, vec![token]);
@@ -126,7 +167,47 @@ impl Redis {
                 self.values[into].len().to_string()
             }
             Command::Find(key) => array(self.has(key).then(|| set.name(key))),
-            Command::Flush => self.fill(0..KEYS, &[]),
+            Command::Flush => {
+                self.has_index = false;
+                self.fill(0..DOCUMENTS.end, &[])
+            }
+            Command::Put(key, _) if self.values[key].len() > 1 => WRONG_TYPE.into(),
+            Command::Put(key, token) => {
+                let new_fields = if self.has(key) { "0" } else { "3" };
+                self.replace(key, vec![token]);
+                new_fields.into()
+            }
+            Command::CreateIndex => if std::mem::replace(&mut self.has_index, true) {
+                INDEX_EXISTS
+            } else {
+                "OK"
+            }
+            .into(),
+            Command::DropIndex => if std::mem::take(&mut self.has_index) {
+                "OK"
+            } else {
+                UNKNOWN_INDEX
+            }
+            .into(),
+            Command::Search | Command::Nearest if !self.has_index => {
+                format!("i{}: {NO_SUCH_INDEX}", set.number)
+            }
+            Command::Search => self.search(
+                set,
+                |token| token,
+                DOCUMENTS.len(),
+                |key, token| format!("{key} [n {token}]"),
+            ),
+            Command::Nearest => {
+                let length = |token: Token| {
+                    token
+                        .to_string()
+                        .bytes()
+                        .map(|digit| Token::from(digit - b'0').pow(2))
+                        .sum()
+                };
+                self.search(set, length, 2, |key, _| key)
+            }
             Command::Follow(key, token) => self
                 .add(self.values[key].len() % STRINGS.len(), token)
                 .to_string(),

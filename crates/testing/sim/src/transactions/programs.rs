@@ -10,7 +10,7 @@ use quorate_client_core::resp::Reply;
 use quorate_proto::{Content, Record, decode_moment};
 
 use super::client::Client;
-use super::commands::{Command, KEYS, KeySet, LISTS, text, words};
+use super::commands::{Command, DOCUMENTS, KEYS, KeySet, LISTS, text, words};
 use super::draw::Draw;
 use super::harness::Harness;
 use super::serial::{self, Outcome};
@@ -23,7 +23,7 @@ pub(super) async fn writer(harness: Harness) -> Result<(), Violation> {
         if let Some(old) = harness.change_keys() {
             // Deletes the collections of the old key set, whose long elements would make snapshots ever larger.
             let mut commands = Command::reads();
-            commands.push(Command::Del((LISTS.start..KEYS).collect()));
+            commands.push(Command::Del((LISTS.start..DOCUMENTS.end).collect()));
             client.once(old, &Command::Multi(commands)).await?;
         }
         let set = harness.set();
@@ -89,9 +89,30 @@ pub(super) async fn reader(harness: Harness) -> Result<(), Violation> {
             0 => harness.draw(|draw| draw.single_reads(48)),
             1..8 => harness.draw(|draw| draw.single_reads(4)),
             8..22 => vec![harness.draw(Draw::read_only_script)],
+            22..30 => vec![harness.draw(Draw::search)],
             _ => vec![harness.draw(Draw::read)],
         };
         client.pipeline(harness.set(), &reads).await?;
+    }
+    Ok(())
+}
+
+/// Writes documents, and searches them at once. Each key set gets an index, which is now and then dropped and made again.
+pub(super) async fn indexer(harness: Harness) -> Result<(), Violation> {
+    let (mut client, mut indexed) = (Client::new(&harness), None);
+    while harness.think(harness.plan.think_us_max).await {
+        let set = harness.set();
+        if let Some(old) = indexed.take_if(|old| *old != set || harness.one_in(16)) {
+            client.pipeline(old, &[Command::DropIndex]).await?;
+        }
+        let commands = [Draw::of_documents, Draw::search].map(|command| harness.draw(command));
+        client
+            .pipeline(set, &commands[..1 + harness.below(2) as usize])
+            .await?;
+        // Another try makes up for a flush.
+        if (indexed.is_none() || harness.one_in(8)) && client.pipeline(set, &[Command::CreateIndex]).await? {
+            indexed = Some(set);
+        }
     }
     Ok(())
 }
@@ -140,6 +161,7 @@ async fn backup(client: &mut Client) -> Option<BTreeMap<Vec<u8>, Reply>> {
                 members.sort_by(|one, other| one.0.cmp(&other.0));
                 members.into_iter().map(|(member, _)| member).collect()
             }
+            Content::Hash(_) => continue,
             other => unreachable!("no client writes {other:?}"),
         };
         if let Reply::Array(all) = values
@@ -190,6 +212,7 @@ pub(super) async fn last(harness: Harness) -> Result<(), Violation> {
             ..harness.set()
         };
         while !client.pipeline(set, &[Command::Multi(Command::reads())]).await? {}
+        client.pipeline(set, &[Command::Search]).await?;
         let mut shared = harness.shared();
         let is_judged = serial::check(&shared.records, set)?;
         shared.counts.histories += 1;

@@ -52,6 +52,7 @@ mod progress;
 mod quiet;
 mod script_reads;
 mod script_rounds;
+mod search;
 mod shared_entries;
 mod stage;
 mod trips;
@@ -84,6 +85,7 @@ pub(crate) fn all() -> Vec<fn(u64) -> Played> {
         order::SCENES,
         order_outages::SCENES,
         listeners::SCENES,
+        search::SCENES,
     ]
     .concat()
 }
