@@ -49,6 +49,11 @@ fn rules(text: &str) -> BTreeSet<&str> {
 }
 
 fn is_rule(word: &str) -> bool {
+    // The family IX has two letters.
+    let word = word
+        .strip_prefix('I')
+        .filter(|rest| rest.starts_with('X'))
+        .unwrap_or(word);
     // V1 and V2 are forms of a membership change, V4 and V6 versions of IP.
     let family = word.starts_with(|c: char| c.is_ascii_uppercase() && c != 'V');
     family && (2..=3).contains(&word.len()) && word[1..].bytes().all(|byte| byte.is_ascii_digit())

@@ -53,6 +53,7 @@ pages! {
     courses: "docs/courses.md", "needs grpcio-tools";
     readme: "README.md", "needs redis-cli";
     start: "docs/start.md", "needs redis-py";
+    search: "docs/search.md", "needs redis-py";
     operations: "docs/operations.md", "needs curl";
     backup: "docs/backup.md", "needs redis-cli";
     http: "docs/http.md", "needs curl";
