@@ -76,8 +76,8 @@ pub(crate) fn account(directory: &Path) -> Arc<Account> {
     )
 }
 
-/// The most that the codes of vectors take. Only a node with such indexes uses any of it.
-pub(crate) fn for_vector_codes() -> usize {
+/// The most that the postings and codes take. Only a node with such indexes uses any of it.
+pub(crate) fn for_index_cache() -> usize {
     (usable_bytes() / 10) as usize
 }
 

@@ -30,7 +30,7 @@ pub struct StoreOptions {
     /// The memory that this store can afford for one write. Entries get the least of all stores (A13).
     pub budget_bytes: u64,
     /// The memory for the short codes of the vectors in search indexes.
-    pub vector_cache_bytes: usize,
+    pub index_cache_bytes: usize,
     /// A job that applies entries keeps this many bytes of rows in memory, and as many of answers. More go to disk (A14).
     pub spill_from_bytes: usize,
     /// Rows that one read or entry may touch on the store's own thread. If it needs more, it becomes a job.
@@ -100,7 +100,7 @@ impl Default for StoreOptions {
             log_compaction: true,
             durable_every_bytes: 32 << 20,
             budget_bytes: 1 << 30,
-            vector_cache_bytes: 128 << 20,
+            index_cache_bytes: 128 << 20,
             spill_from_bytes: 64 << 20,
             // Less than one full sweep of a collection's elements, so that sweeps, up to 32 in a row, run as jobs.
             work_rows_max: 768,

@@ -13,7 +13,7 @@ use crate::rows::{Id, NUMBER, PLACE, end_of, name};
 /// The most ids that a query holds.
 pub(crate) const CANDIDATES_MAX: usize = 1 << 20;
 /// Reading an entry takes about as long as reading so many postings.
-const POSTINGS_PER_ENTRY: usize = 8;
+pub(crate) const POSTINGS_PER_ENTRY: usize = 8;
 /// The same for bytes of vectors, if only their codes are scanned.
 const VECTOR_BYTES_PER_POSTING: u64 = 16 << 10;
 /// An intersection looks for a part with so few postings, and then for one with 16 times as many.

@@ -67,6 +67,13 @@ pub fn define(
     let mut args = Args(words);
     let command = keyword(args.value("FT")?);
     let name = args.value(&command)?;
+    // A new index hides an alias of its name.
+    if let Some(at) = catalog
+        .find(name)
+        .filter(|_| matches!(&*command, "FT.CREATE" | "FT.ALTER"))
+    {
+        catalog.0[at].check_readable(readable)?;
+    }
     let defined = match &*command {
         "FT.CREATE" => Some(create(&mut catalog, name, args.0, id)?),
         "FT.ALTER" => {

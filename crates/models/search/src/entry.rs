@@ -17,7 +17,7 @@ use quorate_model_common::layout::malformed;
 use quorate_proto::number_at;
 use quorate_storage::engine::EngineError;
 
-use crate::rows::FAILURE;
+use crate::rows::{FAILURE, REJECTED};
 
 const HEAD_BYTES: usize = 28;
 
@@ -67,6 +67,11 @@ impl<'a> Entry<'a> {
             })
         };
         decode().ok_or_else(|| malformed("entry of a search index"))
+    }
+
+    /// Whether queries can find the document.
+    pub(crate) fn is_indexed(&self) -> bool {
+        !matches!(self.item(0).map(|item| item.name), Some([FAILURE | REJECTED]))
     }
 
     /// If the document could not be indexed, why not.

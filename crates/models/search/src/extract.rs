@@ -10,11 +10,14 @@ use jiter::{Jiter, JiterError, Peek};
 
 use crate::entry::{Draft, Head};
 use crate::error::{Refusal, refuse, shown};
+use crate::expression::Work;
 use crate::geo::Place;
 use crate::keyspace::Document;
 use crate::number::{float, sortable};
 use crate::rounds::encode;
-use crate::rows::{self, DEADLINE, FAILURE, MISSING, NUMBER, PLACE, SORT_KEY, STEM, TAG, VECTOR, WORD};
+use crate::rows::{
+    self, DEADLINE, FAILURE, MISSING, NUMBER, PLACE, REJECTED, SORT_KEY, STEM, TAG, VECTOR, WORD,
+};
 use crate::schema::{Field, Kind, Schema, Source};
 use crate::scoring::frequency;
 use crate::text::{folded, stem, words};
@@ -40,7 +43,7 @@ pub(crate) struct Vectors {
     pub(crate) codes: Vec<u8>,
 }
 
-/// What the index stores for a document; `None` if the filter of the index rejects it.
+/// What the index stores for a document; `None` if the filter of the index rejects it until it is next written.
 pub(crate) fn extract(schema: &Schema, key: &[u8], document: &Document) -> Option<Extract> {
     if let Some(filter) = &schema.filter {
         let values = document
@@ -48,7 +51,17 @@ pub(crate) fn extract(schema: &Schema, key: &[u8], document: &Document) -> Optio
             .iter()
             .map(|values| Value::first_of(schema.source, values));
         let row = Vec::from_iter([Value::from(key)].into_iter().chain(values));
-        filter.expression.evaluate(&row).ok().filter(Value::is_true)?;
+        match filter.expression.evaluate(&row, &mut Work::default()) {
+            Ok(value) if value.is_true() => {}
+            Ok(_) => {
+                let mut extractor = document
+                    .field_deadline_ms
+                    .map(|_| Extractor::new(schema, document))?;
+                extractor.draft.add(&[&[REJECTED]], &[]);
+                return Some(extractor.finish(key));
+            }
+            Err(refusal) => return Some(failure(schema, key, document, (None, refusal))),
+        }
     }
     let mut extractor = Extractor::new(schema, document);
     for ((number, field), values) in (0..).zip(&schema.fields).zip(&document.values) {

@@ -53,7 +53,8 @@ enum State {
     Opening,
     /// By the first slots of their shards.
     Describing(BTreeMap<u16, Summary>),
-    Selecting(Box<(Plan, Shape)>),
+    /// With the name of the index.
+    Selecting(Box<(Plan, Shape)>, Bytes),
     Loading(Box<Hits>, u64, Vec<Row>),
 }
 
@@ -91,6 +92,12 @@ impl Gather {
             .unwrap_or_else(|refusal| Step::Done(Output::Reply(refusal.into())))
     }
 
+    /// The message that makes a shard drop its snapshot, if the command ends early or takes new ones.
+    #[must_use]
+    pub fn closing() -> Bytes {
+        encode(&(Request::new(Vec::new(), false, Vec::new()), Round::Close))
+    }
+
     fn take(&mut self, answers: Vec<Option<Told>>, shards: &[u16]) -> Result<Step, Refusal> {
         match std::mem::replace(&mut self.state, State::Direct) {
             State::New if shards.len() <= 1 => Ok(self.ask(vec![0], |_| Round::Whole)),
@@ -103,7 +110,7 @@ impl Gather {
                 Vec::from_iter([0].iter().chain(shards.iter().skip(1)).copied()),
             ),
             State::Describing(summaries) => self.take_summaries(summaries, answers),
-            State::Selecting(planned) => {
+            State::Selecting(planned, index) => {
                 let collected = answers.into_iter().map(|answer| match answer? {
                     Told::Collected(collected) => Some(collected),
                     _ => None,
@@ -111,11 +118,11 @@ impl Gather {
                 let Some(collected) = collected.collect() else {
                     return self.begin_again();
                 };
-                let memory = Memory::share_of(1);
+                let memory = Memory::whole();
                 let (total, rows) = planned.0.finish(collected, &memory)?;
                 Ok(match planned.1 {
                     Shape::Table(table) => {
-                        Step::Done(table.output(total, &rows, self.request.is_resp3, &memory)?)
+                        Step::Done(table.output(&index, (total, &rows), self.request.is_resp3, &memory)?)
                     }
                     Shape::Hits(hits) if hits.reads_documents() => self.load(hits, total, rows),
                     Shape::Hits(hits) => Step::Done(Output::Reply(hits.reply(
@@ -210,11 +217,10 @@ impl Gather {
                 self.request.is_resp3,
             )?)));
         };
-        self.state = State::Selecting(Box::new(planned));
-        let shards = slots.len();
+        let index = summary.definition.map(|definition| definition.name);
+        self.state = State::Selecting(Box::new(planned), index.unwrap_or_default());
         Ok(self.ask(slots, |_| Round::Select {
             statistics: summary.statistics.clone(),
-            shards,
         }))
     }
 
@@ -224,11 +230,11 @@ impl Gather {
         for key in rows.iter().filter_map(|row| row[KEY].as_text()) {
             keys[self.shard_of(&key)].push(key);
         }
-        let shards = keys.iter().filter(|keys| !keys.is_empty()).count();
+        let count = rows.len();
         self.state = State::Loading(Box::new(hits), total, rows);
         self.ask(self.asked.clone(), |at| Round::Load {
             keys: std::mem::take(&mut keys[at]),
-            shards,
+            total: count,
         })
     }
 

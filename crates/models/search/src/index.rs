@@ -14,21 +14,17 @@ use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;
 use quorate_storage::engine::{EngineError, View};
 
+use crate::cache::IndexCache;
 use crate::entry::Entry;
 use crate::indexer::reindex;
 use crate::keyspace::Shard;
-use crate::query::Pattern;
-use crate::rows::{DEADLINE, ENTRY, GROUP_TOTALS, Id, Rows, end_of, ids_of, kept_part, whole_name};
+use crate::rows::{DEADLINE, ENTRY, GROUP_TOTALS, Id, Rows, ids_of};
 use crate::schema::Schema;
 use crate::totals::{self, Totals};
-use crate::vector::CodeCache;
 
 /// If more has expired and is not removed yet, a query waits for that.
 const EXPIRED_MAX: usize = 1 << 20;
 const REINDEXED_BYTES_MAX: usize = 16 << 20;
-
-/// After so many postings of a word that does not fit a pattern, it is quicker to seek the next word.
-const SKIP_AFTER: usize = 32;
 
 pub(crate) struct Index<'a> {
     pub(crate) view: &'a dyn View,
@@ -36,12 +32,14 @@ pub(crate) struct Index<'a> {
     pub(crate) id: u64,
     pub(crate) rows: Rows,
     pub(crate) schema: &'a Schema,
-    pub(crate) codes: &'a CodeCache,
+    pub(crate) cache: &'a IndexCache,
     pub(crate) now_ms: u64,
     /// Of the documents that have not expired.
     pub(crate) totals: Totals,
     /// As they are stored, each with its first slot.
     pub(crate) groups: Vec<(u16, Totals)>,
+    /// The sum of their fingerprints.
+    pub(crate) fingerprint: u128,
     /// The postings that were read whole to count them, by the names of their items.
     pub(crate) counted: RefCell<BTreeMap<Vec<u8>, Vec<Id>>>,
     own_ids: Range<Id>,
@@ -55,7 +53,7 @@ impl<'a> Index<'a> {
         overlay: &'a mut Txn<'v>,
         shard: &'a Shard<'a>,
         (id, schema): (u64, &'a Schema),
-        codes: &'a CodeCache,
+        cache: &'a IndexCache,
         now_ms: u64,
     ) -> Result<Option<Self>, EngineError> {
         let (rows, own_ids, mut due) = (Rows::new(shard.space, id), ids_of(&shard.slots), Vec::new());
@@ -78,7 +76,7 @@ impl<'a> Index<'a> {
             let entry = Entry::decode(&row)?;
             if entry.head.deadline_ms <= now_ms {
                 expired.push(id);
-                lost = lost.plus(Totals::of(id, &entry, &row));
+                lost = lost.plus(Totals::of(&entry, &row));
             } else if overlay.memory_bytes() > REINDEXED_BYTES_MAX {
                 return Ok(None);
             } else {
@@ -91,15 +89,17 @@ impl<'a> Index<'a> {
             overlay
         };
         let groups = totals::read(view, rows, GROUP_TOTALS, &shard.slots)?;
+        let stored = Totals::sum(&groups);
         Ok(Some(Self {
             view,
             shard,
             id,
             rows,
             schema,
-            codes,
+            cache,
             now_ms,
-            totals: Totals::sum(&groups).minus(lost),
+            totals: stored.minus(lost),
+            fingerprint: stored.fingerprint,
             groups,
             counted: RefCell::default(),
             own_ids,
@@ -127,53 +127,6 @@ impl<'a> Index<'a> {
                 .map(|(_, id)| Ok((id, entry))),
             Err(error) => Some(Err(error)),
         })
-    }
-
-    /// Passes the documents that have an item to `take`, in order, while that returns true.
-    pub(crate) fn postings(&self, name: &[u8], mut take: impl FnMut(Id) -> bool) -> Result<(), EngineError> {
-        let [start, end] = [self.own_ids.start, self.own_ids.end].map(|id| self.rows.of(name, id));
-        self.postings_between(&start, &end, |_, id| take(id))
-    }
-
-    /// Like [`Self::postings`], for a range of rows. `take` also gets the [body](Rows::split) of each.
-    pub(crate) fn postings_between(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        mut take: impl FnMut(&[u8], Id) -> bool,
-    ) -> Result<(), EngineError> {
-        self.view.visit(start, end, &mut |row, _| {
-            let (body, id) = Rows::split(row).ok_or_else(|| malformed("posting of a search index"))?;
-            Ok(!self.is_visible(id) || take(body, id))
-        })
-    }
-
-    /// Like [`Self::postings`], for all items that may fit a pattern, in the order of their names. `take` gets no name for an
-    /// item that is too long to tell by its posting.
-    pub(crate) fn expansions(
-        &self,
-        pattern: &Pattern,
-        mut take: impl FnMut(Option<&[u8]>, Id) -> bool,
-    ) -> Result<(), EngineError> {
-        let start = self.rows.at(kept_part(&pattern.prefix));
-        let (end, mut next) = (end_of(&start), Some(start));
-        let (mut current, mut fits, mut passed) = (Vec::new(), false, 0);
-        while let Some(start) = next.take() {
-            self.postings_between(&start, &end, |body, id| {
-                if body != current {
-                    body.clone_into(&mut current);
-                    (fits, passed) = (whole_name(body).is_none_or(|name| pattern.matches(name)), 0);
-                }
-                if fits {
-                    return take(whole_name(body), id);
-                }
-                passed += 1;
-                next = (passed == SKIP_AFTER)
-                    .then(|| self.rows.at(&[body, &self.own_ids.end.to_be_bytes()].concat()));
-                next.is_none()
-            })?;
-        }
-        Ok(())
     }
 }
 

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::extract::{DOCUMENT_BYTES_MAX, Extract, Vectors, extract, failure};
 use crate::keyspace::Shard;
 use crate::rounds::decode;
-use crate::rows::{CODE, ENTRY, Id, Rows, SORT_KEY, VECTOR, id_of, name};
+use crate::rows::{CODE, ENTRY, Id, REJECTED, Rows, SORT_KEY, VECTOR, id_of, name};
 use crate::schema::Schema;
 use crate::totals::Totals;
 
@@ -138,7 +138,7 @@ pub(crate) fn reindex(
     let totals = |entry: Option<Entry<'_>>, row: &Option<Bytes>| {
         entry
             .zip(row.as_ref())
-            .map_or(Totals::default(), |(entry, row)| Totals::of(id, &entry, row))
+            .map_or(Totals::default(), |(entry, row)| Totals::of(&entry, row))
     };
     totals(after, &entry)
         .minus(totals(before, &old))
@@ -192,7 +192,7 @@ impl Writer<'_, '_> {
 
     fn write(&mut self, item: &[u8], exists: bool) {
         let value = match *item {
-            [SORT_KEY, ..] => return,
+            [SORT_KEY | REJECTED, ..] => return,
             [VECTOR, high, low] => {
                 let field = u16::from_be_bytes([high, low]);
                 let own = self

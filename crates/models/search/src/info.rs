@@ -17,7 +17,7 @@ use crate::schema::{Field, Kind, Schema, Source};
 /// The memory of a tag in a set, besides its text.
 const TAG_BYTES: usize = 64;
 /// The tags of one shard may take as much memory as if there were so many shards.
-const TAG_SHARES: usize = 4;
+const TAG_SHARES: u64 = 4;
 
 /// Adds to a shard's summary what only this command needs.
 pub(crate) fn complete(command: &Command<'_>, index: &Index<'_>, summary: &mut Summary) -> Result<(), Error> {
@@ -44,7 +44,7 @@ pub(crate) fn complete(command: &Command<'_>, index: &Index<'_>, summary: &mut S
 }
 
 fn add_tags(index: &Index<'_>, field: u16, summary: &mut Summary) -> Result<(), Error> {
-    let (head, memory) = (name(TAG, field, &[]), Memory::share_of(TAG_SHARES));
+    let (head, memory) = (name(TAG, field, &[]), Memory::share(1, TAG_SHARES));
     let (mut bytes, mut with_long_tags) = (0, Vec::new());
     let mut add = |name: Option<&[u8]>| {
         let tag = name.map(|name| &name[head.len()..]);

@@ -13,13 +13,14 @@
 //! | `rows`, `entry`, `totals` | how an index is stored |
 //! | `keyspace`, `extract`, `indexer`, `tasks` | how it follows its documents, is filled, and is removed |
 //! | `scanner`, `query`, `expression` | the two languages |
-//! | `index`, `candidates`, `matching`, `scoring`, `vector`, `select` | how a shard finds the matches of a query |
+//! | `index`, `cache`, `postings`, `candidates`, `sorting`, `matching`, `scoring`, `vector`, `select` | how a shard finds the matches of a query |
 //! | `command`, `plan`, `aggregate`, `hits`, `info` | the commands that read, and their replies |
 //! | `rounds`, `serve`, `gather`, `cursors` | how a node asks one shard or several |
 //! | `scratch` | how a cross-shard transaction reads an index |
 
 mod aggregate;
 mod args;
+mod cache;
 mod candidates;
 mod catalog;
 mod command;
@@ -39,6 +40,7 @@ mod keyspace;
 mod matching;
 mod number;
 mod plan;
+mod postings;
 mod query;
 mod rounds;
 mod rows;
@@ -48,6 +50,7 @@ mod scoring;
 mod scratch;
 mod select;
 mod serve;
+mod sorting;
 pub mod tasks;
 mod text;
 mod totals;
@@ -55,6 +58,7 @@ mod value;
 mod vector;
 
 pub use aggregate::Page;
+pub use cache::IndexCache;
 pub use catalog::{CATALOG, Definition, IndexStatus, definitions, merge, names, split, statuses};
 pub use cursors::{Cursors, Fetched};
 pub use define::{Dropping, define};
@@ -67,4 +71,3 @@ pub use rows::{INDEX, slot_of_row};
 pub use schema::Source;
 pub use scratch::{NESTED_CURSOR, Scratch};
 pub use serve::{Served, serve};
-pub use vector::CodeCache;

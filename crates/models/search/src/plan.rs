@@ -19,11 +19,14 @@ use crate::rounds::Resume;
 use crate::rows::{Id, SORT_KEY, id_of, name};
 use crate::schema::{Kind, Schema, Source};
 use crate::scoring::Formula;
+use crate::sorting::Top;
 
 /// The column of the document's key. It breaks the ties of every sort.
 pub(crate) const KEY: usize = 0;
 
 const COLUMNS_MAX: usize = 1024;
+/// The most properties of a GROUPBY or a SORTBY.
+const PROPERTIES_MAX: usize = 64;
 /// The rows of a SORTBY without MAX or LIMIT, as in Redis.
 const SORTED_ROWS: usize = 10;
 
@@ -50,8 +53,8 @@ pub(crate) enum Origin {
     Score,
     /// With its place in [`Query::distances`].
     Distance(usize),
-    /// The item of this name in the document's entry, which is a number or a text.
-    Number(Vec<u8>),
+    /// The item of this name in the document's entry, which is a number or a text. A number has its field.
+    Number(u16, Vec<u8>),
     Text(Vec<u8>),
     /// The document, with the place in [`Plan::identifiers`].
     Document(usize),
@@ -99,6 +102,22 @@ impl Plan {
         }
     }
 
+    /// If the first stage only keeps the first rows by a number that has postings, which those are.
+    pub(crate) fn top(&self, schema: &Schema) -> Option<Top> {
+        let (End::Arrange(arrangement), []) = (&self.stages[0].end, &self.stages[0].transforms[..]) else {
+            return None;
+        };
+        let &(column, is_descending) = arrangement.order.first()?;
+        match self.columns[column] {
+            Origin::Number(field, _) if schema.fields[usize::from(field)].is_indexed => Some(Top {
+                field,
+                is_descending,
+                count: arrangement.end(),
+            }),
+            _ => None,
+        }
+    }
+
     fn of_search(
         options: &Options<'_>,
         search: &Search<'_>,
@@ -106,7 +125,7 @@ impl Plan {
     ) -> Result<(Self, Shape), Refusal> {
         let mut builder = Builder::new(options, schema)?;
         builder.add_filters(search)?;
-        builder.plan.only = search.keys.filter(|keys| !keys.is_empty()).map(|keys| {
+        builder.plan.only = search.keys.map(|keys| {
             let mut ids = Vec::from_iter(keys.iter().map(|key| id_of(key)));
             ids.sort_unstable();
             ids.dedup();
@@ -241,6 +260,11 @@ impl<'a> Builder<'a> {
             Clause::Load(_) | Clause::LoadAll if self.is_grouped => {
                 refuse!("LOAD cannot be applied after GROUPBY")
             }
+            Clause::Group(words, _) | Clause::Sort(words, _)
+                if words.iter().filter(|word| word.starts_with(b"@")).count() > PROPERTIES_MAX =>
+            {
+                refuse!("ERR GROUPBY and SORTBY take at most {PROPERTIES_MAX} properties")
+            }
             Clause::Load(properties) => properties.iter().try_for_each(|property| self.load(property))?,
             Clause::LoadAll => self.load_all()?,
             Clause::Apply(named) => {
@@ -325,8 +349,12 @@ impl<'a> Builder<'a> {
         let name = without_sign(property.text);
         let column = match self.schema.field(&name) {
             _ if name == "__key" => KEY,
-            Some((number, field)) if matches!(field.kind, Kind::Numeric) => {
-                self.add(Origin::Number(sort_key(number)))?
+            // In JSON it may be an array, of which the entry has only the first number.
+            Some((number, field))
+                if matches!(field.kind, Kind::Numeric)
+                    && (field.is_sortable || self.schema.source == Source::Hash) =>
+            {
+                self.add(Origin::Number(number, sort_key(number)))?
             }
             Some((_, field)) => self.add_document(&field.identifier)?,
             None => match self.column(&name) {
@@ -365,7 +393,7 @@ impl<'a> Builder<'a> {
         let column = match self.schema.field(name) {
             _ if self.is_grouped => refuse!("Property `{}` not loaded nor in pipeline", shown(name)),
             Some((number, field)) if matches!(field.kind, Kind::Numeric) => {
-                self.add(Origin::Number(sort_key(number)))?
+                self.add(Origin::Number(number, sort_key(number)))?
             }
             Some((number, field)) if field.is_sortable && !self.loads_all => {
                 self.add(Origin::Text(sort_key(number)))?

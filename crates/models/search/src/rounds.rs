@@ -62,12 +62,14 @@ pub(crate) enum Round {
     Describe,
     Select {
         statistics: Statistics,
-        shards: usize,
     },
     Load {
         keys: Vec<Bytes>,
-        shards: usize,
+        /// The keys of all shards.
+        total: usize,
     },
+    /// Nothing but to drop its snapshot.
+    Close,
 }
 
 /// What a shard answers, unless that is the reply.
@@ -126,10 +128,12 @@ impl Request {
             from: page.next?,
             paging: page.paging,
         });
-        Some(Self {
+        let mut next = Self {
             resume,
             ..self.clone()
-        })
+        };
+        *next.words.get_mut(1)? = page.index.clone();
+        Some(next)
     }
 }
 

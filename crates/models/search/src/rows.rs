@@ -43,6 +43,8 @@ pub(crate) const STEM: u8 = b's';
 pub(crate) const TAG: u8 = b't';
 pub(crate) const WORD: u8 = b'w';
 pub(crate) const DEADLINE: u8 = b'x';
+/// An item without a posting: the filter of the index rejects the document, but may not once one of its fields has expired.
+pub(crate) const REJECTED: u8 = b' ';
 /// An item without a posting: the value by which a field sorts.
 pub(crate) const SORT_KEY: u8 = b'k';
 /// An item with a hash of a field's vectors. Its row has the vectors.

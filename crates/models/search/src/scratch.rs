@@ -9,13 +9,13 @@ use quorate_proto::{Reply, Token};
 use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::catalog::{Catalog, CatalogRows, catalogs};
-use crate::error::{Error, Refusal};
+use crate::cache::IndexCache;
+use crate::catalog::{Catalog, CatalogRows, catalogs, stored_schema};
+use crate::error::{Error, Refusal, refuse};
 use crate::indexer::Indexer;
 use crate::keyspace::{Keyspace, Shard};
 use crate::rounds::{Request, Round, encode};
 use crate::serve::{Served, serve};
-use crate::vector::CodeCache;
 
 /// The error of a cursor in a transaction or a script.
 pub const NESTED_CURSOR: &str = "ERR cursors work only outside of transactions and scripts";
@@ -37,13 +37,13 @@ impl<'a> Scratch<'a> {
     ///
     /// # Errors
     ///
-    /// If the view fails or holds corrupt data.
+    /// If its documents do not tell what the index has, or the view fails or holds corrupt data.
     pub fn new(
         view: &'a dyn View,
         (space, shards): (Space, &[Range<u16>]),
         keyspace: &'a dyn Keyspace,
         name: &[u8],
-    ) -> Result<Self, EngineError> {
+    ) -> Result<Self, Error> {
         let mut scratch = Self {
             txn: Txn::new(view),
             shard: Shard {
@@ -58,6 +58,11 @@ impl<'a> Scratch<'a> {
         if let Some(at) = catalog.find(name) {
             let (index, own) = (catalog.0.swap_remove(at), CatalogRows::new(SPACE, &(0..SLOTS)));
             let arguments = CatalogRows::new(space, &shards[0]).arguments(view, index.id)?;
+            if stored_schema(&arguments)?.skips_existing {
+                refuse!(
+                    "ERR an index with SKIPINITIALSCAN can be read only outside of transactions and scripts"
+                );
+            }
             scratch.prefixes.clone_from(&index.prefixes);
             scratch.txn.put(own.definition(index.id), encode(&arguments));
             own.replace(&mut scratch.txn, &Catalog::default(), &Catalog(vec![index]));
@@ -92,7 +97,7 @@ impl<'a> Scratch<'a> {
         match serve(
             &self.txn,
             &self.shard,
-            &CodeCache::new(0),
+            &IndexCache::new(0),
             now_ms,
             &encode(&(request, Round::Whole)),
         )? {

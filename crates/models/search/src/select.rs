@@ -7,6 +7,7 @@ use crate::aggregate::{Collected, Memory, Row, Sink};
 use crate::candidates::{CANDIDATES_MAX, Candidates};
 use crate::entry::Entry;
 use crate::error::{Error, refuse};
+use crate::expression::Work;
 use crate::index::Index;
 use crate::matching::Matcher;
 use crate::number::from_sortable;
@@ -22,8 +23,8 @@ const NEIGHBORS_MAX: usize = 100_000;
 const DENSE: usize = 4;
 /// A query that stops after its first rows reads at most so many postings for each. If it has more, a scan soon finds enough.
 const POSTINGS_PER_ROW: usize = 256;
-/// Evaluating so many operands takes about as long as reading a row.
-const OPERANDS_PER_ROW: usize = 32;
+/// So much [`Work`] takes about as long as reading a row.
+const WORK_PER_ROW: usize = 1024;
 
 struct Selection<'a> {
     index: &'a Index<'a>,
@@ -32,8 +33,6 @@ struct Selection<'a> {
     matcher: Matcher<'a>,
     sink: Sink<'a>,
     row: Row,
-    /// The cost of the stage for each match, in rows.
-    cost: u64,
 }
 
 impl Index<'_> {
@@ -55,11 +54,12 @@ impl Index<'_> {
             .as_ref()
             .map_or(matches!(query.root, Node::Everything), |found| found.is_exact);
         let ids = candidates.as_ref().map(|found| &found.ids[..]);
+        let count = ids.map_or(self.totals.documents, |ids| ids.len() as u64);
         if is_exact && stage.only_counts() {
-            return Ok(Collected::of_count(
-                ids.map_or(self.totals.documents, |ids| ids.len() as u64),
-            ));
+            return Ok(Collected::of_count(count));
         }
+        let top = plan.top(self.schema).filter(|_| is_exact);
+        let top = top.map(|top| self.top(top, ids)).transpose()?.flatten();
         let mut selection = Selection {
             index: self,
             plan,
@@ -71,13 +71,16 @@ impl Index<'_> {
             ),
             sink: Sink::new(stage, memory),
             row: vec![Value::Missing; plan.columns.len()],
-            cost: ((stage.width() + plan.columns.len()) / OPERANDS_PER_ROW) as u64,
         };
         match &query.nearest {
             Some(nearest) => selection.take_nearest(nearest, ids, is_exact)?,
-            None => selection.take_all(ids, is_exact)?,
+            None => selection.take_all(top.as_deref().or(ids), is_exact)?,
         }
-        Ok(selection.sink.into_collected())
+        let mut collected = selection.sink.into_collected();
+        if top.is_some() {
+            collected.seen = count;
+        }
+        Ok(collected)
     }
 
     fn existing(&self, ids: &[Id]) -> Result<Candidates, EngineError> {
@@ -151,7 +154,7 @@ impl Selection<'_> {
     ) -> Result<bool, Error> {
         let (index, entry) = (self.index, Entry::decode(stored)?);
         let score = match is_match && self.matcher.only_filters() {
-            _ if entry.failure().is_some() => None,
+            _ if !entry.is_indexed() => None,
             true => Some(0.0),
             false => self.matcher.test(id, &entry)?,
         };
@@ -178,7 +181,7 @@ impl Selection<'_> {
                 Origin::Key => Some(Value::Text(stored.slice_ref(entry.key))),
                 Origin::Score => Some(Value::Number(score)),
                 Origin::Distance(at) => self.matcher.distances[*at].map(Value::Number),
-                Origin::Number(name) => entry
+                Origin::Number(_, name) => entry
                     .get(name)
                     .and_then(|data| Some(Value::Number(from_sortable(*data.first_chunk()?)))),
                 Origin::Text(name) => entry.get(name).map(|data| Value::Text(stored.slice_ref(data))),
@@ -199,9 +202,11 @@ impl Selection<'_> {
             };
             *value = found.unwrap_or_default();
         }
-        if self.cost > 0 {
-            index.view.charge(self.cost)?;
+        let mut work = Work(size_of_val(&*self.row));
+        let wants_more = self.sink.offer(&mut self.row, &mut work)?;
+        if work.0 >= WORK_PER_ROW {
+            index.view.charge((work.0 / WORK_PER_ROW) as u64)?;
         }
-        Ok(self.sink.offer(&mut self.row)?)
+        Ok(wants_more)
     }
 }

@@ -7,6 +7,7 @@ use quorate_request::SLOTS;
 use quorate_storage::engine::{EngineError, View};
 
 use crate::aggregate::Memory;
+use crate::cache::IndexCache;
 use crate::catalog::{CatalogRows, Definition, stored_schema};
 use crate::command::Command;
 use crate::error::{Error, Refusal, refuse, shown};
@@ -17,7 +18,6 @@ use crate::plan::{KEY, Plan, Shape};
 use crate::rounds::{Output, Request, Round, Summary, Told, decode, encode};
 use crate::scoring::Statistics;
 use crate::tasks::unfilled_slots;
-use crate::vector::CodeCache;
 
 /// A shard's answer.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Served {
 pub fn serve(
     view: &dyn View,
     shard: &Shard<'_>,
-    codes: &CodeCache,
+    cache: &IndexCache,
     now_ms: u64,
     message: &[u8],
 ) -> Result<Served, EngineError> {
@@ -69,7 +69,7 @@ pub fn serve(
             Refusal("ERR a node has sent a malformed query".to_owned()).into(),
         ));
     };
-    match answer(view, shard, (codes, now_ms), &request, round) {
+    match answer(view, shard, (cache, now_ms), &request, round) {
         Ok(served) => Ok(served),
         Err(Error::Refused(refusal)) => Ok(Served::Reply(refusal.into())),
         Err(Error::Engine(error)) => Err(error),
@@ -79,11 +79,11 @@ pub fn serve(
 fn answer(
     view: &dyn View,
     shard: &Shard<'_>,
-    (codes, now_ms): (&CodeCache, u64),
+    (cache, now_ms): (&IndexCache, u64),
     request: &Request,
     round: Round,
 ) -> Result<Served, Error> {
-    if matches!(round, Round::Whole) && shard.slots != (0..SLOTS) {
+    if matches!(round, Round::Close) || matches!(round, Round::Whole) && shard.slots != (0..SLOTS) {
         return Ok(Told::AskAll.into());
     }
     let ((command, name), rows) = (
@@ -121,14 +121,14 @@ fn answer(
     }
     let arguments = rows.arguments(view, listed.id)?;
     let (schema, mut overlay) = (stored_schema(&arguments)?, Txn::new(view));
-    let Some(index) = Index::open(&mut overlay, shard, (listed.id, &schema), codes, now_ms)? else {
+    let Some(index) = Index::open(&mut overlay, shard, (listed.id, &schema), cache, now_ms)? else {
         return Ok(behind(
             "has many documents that have expired, and are still being removed".to_owned(),
         ));
     };
     summary.statistics = Statistics::of_totals(index.totals);
     summary.definition = Some(Definition {
-        name: listed.name,
+        name: listed.name.clone(),
         arguments,
         aliases: listed.aliases,
     });
@@ -140,22 +140,28 @@ fn answer(
         summary.statistics = index.statistics(&plan.query.root)?;
     }
     Ok(match (round, &shape) {
-        (Round::Whole, _) => match whole(&index, (&plan, &shape), &summary.statistics, request.is_resp3)? {
+        (Round::Whole, _) => match whole(
+            (&index, &listed.name),
+            (&plan, &shape),
+            &summary.statistics,
+            request.is_resp3,
+        )? {
             Output::Reply(reply) => Served::Reply(reply),
             Output::Page(page) => Told::Page(page).into(),
         },
         (Round::Describe, _) => Served::message(&Told::Summary(Box::new(summary)), true),
-        (Round::Select { statistics, shards }, _) => {
-            let collected = index.select(&plan, &statistics, &Memory::share_of(shards))?;
+        (Round::Select { statistics }, _) => {
+            let memory = Memory::share(index.totals.documents, statistics.totals.documents);
+            let collected = index.select(&plan, &statistics, &memory)?;
             Served::message(
                 &Told::Collected(collected),
                 matches!(&shape, Shape::Hits(hits) if hits.reads_documents()),
             )
         }
-        (Round::Load { keys, shards }, Shape::Hits(hits)) => {
-            Told::Contents(hits.load(&index, &keys, &Memory::share_of(shards))?).into()
+        (Round::Load { keys, total }, Shape::Hits(hits)) => {
+            Told::Contents(hits.load(&index, &keys, &Memory::share(keys.len() as u64, total as u64))?).into()
         }
-        (Round::Wait | Round::Load { .. }, _) => Told::AskAll.into(),
+        (Round::Wait | Round::Close | Round::Load { .. }, _) => Told::AskAll.into(),
     })
 }
 
@@ -175,15 +181,15 @@ fn describe(
 
 /// All rounds at once.
 fn whole(
-    index: &Index<'_>,
+    (index, name): (&Index<'_>, &Bytes),
     (plan, shape): (&Plan, &Shape),
     statistics: &Statistics,
     is_resp3: bool,
 ) -> Result<Output, Error> {
-    let memory = Memory::share_of(1);
+    let memory = Memory::whole();
     let (total, rows) = plan.finish(vec![index.select(plan, statistics, &memory)?], &memory)?;
     Ok(match shape {
-        Shape::Table(table) => table.output(total, &rows, is_resp3, &memory)?,
+        Shape::Table(table) => table.output(name, (total, &rows), is_resp3, &memory)?,
         Shape::Hits(hits) => {
             let keys = Vec::from_iter(
                 rows.iter()

@@ -1,4 +1,4 @@
-//! Sums over the documents of an index, for FT.INFO, for scores, and to tell whether cached codes of vectors are current.
+//! Sums over the documents of an index, for FT.INFO, for scores, and to tell whether what is cached is current.
 //!
 //! They are kept for each slot, so that a split can divide them, and for each *group* of slots, so that a query reads few
 //! rows. A group that a shard's border cuts has a row on each side.
@@ -27,22 +27,25 @@ pub(crate) struct Totals {
     pub(crate) postings: u64,
     pub(crate) posting_bytes: u64,
     pub(crate) entry_bytes: u64,
-    /// The size of the vectors with their codes, and the sum of their hashes.
+    /// The size of the vectors with their codes.
     pub(crate) vector_bytes: u64,
+    /// The sum of the hashes of the entries. An entry has its key, and the hashes of its vectors.
     pub(crate) fingerprint: u128,
 }
 
 impl Totals {
     /// What one document adds. `row` is its encoded entry.
-    pub(crate) fn of(id: Id, entry: &Entry<'_>, row: &[u8]) -> Self {
-        if entry.failure().is_some() {
+    pub(crate) fn of(entry: &Entry<'_>, row: &[u8]) -> Self {
+        if !entry.is_indexed() {
             return Self {
-                failures: 1,
+                failures: entry.failure().is_some().into(),
+                fingerprint: rows::hash(row),
                 ..Self::default()
             };
         }
         let mut totals = Self {
             documents: 1,
+            fingerprint: rows::hash(row),
             length: entry.head.length.into(),
             entry_bytes: row.len() as u64,
             ..Self::default()
@@ -51,8 +54,6 @@ impl Totals {
             match item.name[0] {
                 DEADLINE | SORT_KEY => {}
                 VECTOR => {
-                    let hash = rows::hash(&[&id.to_le_bytes(), item.name, item.data].concat());
-                    totals.fingerprint = totals.fingerprint.wrapping_add(hash);
                     totals.vector_bytes += item.data.first_chunk().copied().map_or(0, u64::from_le_bytes);
                 }
                 _ => {

@@ -22,7 +22,7 @@ impl Settings {
             durable_every_bytes: (self.log_retention_bytes.min(1 << 30) / 8 / self.workers as u64)
                 .max(usual.durable_every_bytes),
             budget_bytes: memory::for_one_write(),
-            vector_cache_bytes: memory::for_vector_codes(),
+            index_cache_bytes: memory::for_index_cache(),
             spill_from_bytes: usual.spill_from_bytes.min(memory::for_one_write() as usize / 8),
             log_compaction: self.log_compaction,
             low_space_bytes: self.low_space_bytes,
@@ -60,7 +60,7 @@ mod tests {
         let options = StoreOptions {
             durable_every_bytes: usual.durable_every_bytes,
             budget_bytes: usual.budget_bytes,
-            vector_cache_bytes: usual.vector_cache_bytes,
+            index_cache_bytes: usual.index_cache_bytes,
             spill_from_bytes: usual.spill_from_bytes,
             log_retention_store_bytes: usual.log_retention_store_bytes,
             ..settings.store_options(0)

@@ -83,9 +83,13 @@ impl Listings {
     ) {
         let mut all = self.sharded.lock();
         all.remove(&part);
-        if all.len() < SHARDED_MAX {
-            all.insert(part, Kept::new(engine, state, Some(slots), now_us));
+        // Those that were idle longest have most likely lost their clients.
+        if all.len() >= SHARDED_MAX {
+            let mut times = Vec::from_iter(all.values().map(|kept| kept.asked_us));
+            let limit_us = *times.select_nth_unstable(SHARDED_MAX / 8).1;
+            all.retain(|_, kept| kept.asked_us > limit_us);
         }
+        all.insert(part, Kept::new(engine, state, Some(slots), now_us));
     }
 
     /// Serves a [`Query::Listing`] at the shard's leader. Nil tells the client's node that the snapshot is gone, so that

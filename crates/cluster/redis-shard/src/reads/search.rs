@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use quorate_model_common::Space;
 use quorate_model_redis::{Documents, KeyCounts};
-use quorate_model_search::{self as search, CodeCache, Shard};
+use quorate_model_search::{self as search, IndexCache, Shard};
 use quorate_proto::{Answer, Reply, SearchQuery};
 use quorate_raft::Index;
 use quorate_storage::engine::{EngineError, View};
@@ -29,7 +29,7 @@ struct Question {
     space: Space,
     slots: Range<u16>,
     wall_ms: u64,
-    codes: Arc<CodeCache>,
+    cache: Arc<IndexCache>,
     applied: Index,
 }
 
@@ -43,7 +43,7 @@ impl Question {
         };
         let found = |answer| Found::Answer(answer, KeyCounts::default());
         Ok(
-            match search::serve(view, &shard, &self.codes, self.wall_ms, &self.query.message)? {
+            match search::serve(view, &shard, &self.cache, self.wall_ms, &self.query.message)? {
                 search::Served::Reply(reply) => (found(Answer::Reply(reply)), false),
                 search::Served::Message {
                     bytes,
@@ -70,7 +70,7 @@ impl Redis {
             space: shard.descriptor.space,
             slots: shard.descriptor.span.slots(),
             wall_ms,
-            codes: Arc::clone(&worker.vector_codes),
+            cache: Arc::clone(&worker.index_cache),
             applied: shard.applied.index,
         };
         let Some(number) = query.listing else {

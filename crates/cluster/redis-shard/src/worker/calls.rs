@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use quorate_model_search::CodeCache;
+use quorate_model_search::IndexCache;
 use quorate_proto::{ForwardBody, Op, Outcome, PeerMessage, Query, UnknownReason, WatchTable};
 use quorate_storage::ShardId;
 use quorate_storage::engine::EngineError;
@@ -50,9 +50,9 @@ pub fn start_worker(start: WorkerStart<'_>) -> Result<Box<dyn WorkerModel>, Engi
             first.map(|first| &first.long_replies),
         ),
         listings: Listings::new(first.map(|first| &first.listings)),
-        vector_codes: first.map_or_else(
-            || Arc::new(CodeCache::new(start.vector_cache_bytes)),
-            |first| Arc::clone(&first.vector_codes),
+        index_cache: first.map_or_else(
+            || Arc::new(IndexCache::new(start.index_cache_bytes)),
+            |first| Arc::clone(&first.index_cache),
         ),
         outbox: Default::default(),
         decided: Vec::new(),

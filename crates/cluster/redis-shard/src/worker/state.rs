@@ -33,7 +33,7 @@ pub(crate) struct Worker {
     /// The engine snapshots from which a KEYS reads its pages.
     pub(crate) listings: Listings,
     /// The short codes of the vectors in search indexes. All workers share them.
-    pub(crate) vector_codes: Arc<quorate_model_search::CodeCache>,
+    pub(crate) index_cache: Arc<quorate_model_search::IndexCache>,
     /// The messages of the entries that are being applied. They are sent once those are written to the engine.
     pub(crate) outbox: Outbox,
     /// The coordinators' decisions among those entries.

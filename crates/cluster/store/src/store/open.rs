@@ -157,7 +157,7 @@ impl Store {
                 store: identity.store,
                 worker: number,
                 first_id,
-                vector_cache_bytes: options.vector_cache_bytes,
+                index_cache_bytes: options.index_cache_bytes,
                 first: first.map(|first| &*first.worker_model as _),
             };
             let mut store = Self {

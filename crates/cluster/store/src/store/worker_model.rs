@@ -115,8 +115,8 @@ pub struct WorkerStart<'a> {
     pub worker: usize,
     /// A seed for ids, which differs between processes.
     pub first_id: u64,
-    /// See [`StoreOptions::vector_cache_bytes`](crate::StoreOptions::vector_cache_bytes).
-    pub vector_cache_bytes: usize,
+    /// See [`StoreOptions::index_cache_bytes`](crate::StoreOptions::index_cache_bytes).
+    pub index_cache_bytes: usize,
     /// The model of the first worker, with which the others may share state.
     pub first: Option<&'a dyn Any>,
 }

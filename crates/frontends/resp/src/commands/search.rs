@@ -26,6 +26,8 @@ use crate::wire::{Args, Protocol};
 
 /// JavaScript's integers have 53 bits.
 const CURSOR_ID_END: u128 = 1 << 52;
+/// How long a command waits for the shards to drop snapshots that it does not need. They do so on their own after a while.
+const CLOSING_MS: u32 = 100;
 const READ: Rights = Rights {
     read: true,
     write: false,
@@ -70,11 +72,7 @@ pub(crate) fn send(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args
     }
 }
 
-fn begin(
-    ctx: &mut CommandContext<'_>,
-    spec: &CommandSpec,
-    mut words: Vec<Bytes>,
-) -> Result<Handled, Refusal> {
+fn begin(ctx: &mut CommandContext<'_>, spec: &CommandSpec, words: Vec<Bytes>) -> Result<Handled, Refusal> {
     let (user, id) = (
         Bytes::copy_from_slice(ctx.client().auth.user_name()),
         (ctx.unguessable() % CURSOR_ID_END) as u64 + 1,
@@ -84,13 +82,12 @@ fn begin(
         if spec.name == "ft.dropindex" && Dropping::parse(&words[2..])? == Dropping::WithDocuments {
             let rows = DELETED_PER_ROUND.min(ctx.window());
             let request = Request::of_keys(words[1].clone(), rows, prefixes(ctx, spec, Rights::BOTH));
-            words.truncate(2);
-            match at_coordinator(ctx, spec, words) {
-                Ok(drop) => (request, Goal::Delete(drop)),
-                Err(failure) => return Ok(Err(failure)),
-            }
+            let goal = Goal::Delete(words[1].clone(), prefixes(ctx, spec, READ));
+            (request, goal)
         } else if spec.writes {
-            return Ok(at_coordinator(ctx, spec, words).map(|part| ctx.send(part, Shape::Plain)));
+            let addressed = ctx.address(0, definition(words, prefixes(ctx, spec, READ)));
+            return Ok(addressed
+                .map(|(_, request)| ctx.send(Part::routed(request, ctx.node, ctx.stream()), Shape::Plain)));
         } else {
             let request = Request::new(words, is_resp3, prefixes(ctx, spec, READ));
             let fetched = match spec.name {
@@ -110,6 +107,8 @@ fn begin(
         goal,
         phase: Phase::Gathering,
         listing: ctx.unguessable() as u64 / 2 + 1,
+        has_snapshots: false,
+        after_closing: None,
         answers: Vec::new(),
         reply: None,
         outcomes: Outcomes::of_reads(0),
@@ -121,21 +120,14 @@ fn begin(
     Ok(Ok(()))
 }
 
-/// The request for a command that changes the indexes of all shards.
-fn at_coordinator(
-    ctx: &CommandContext<'_>,
-    spec: &CommandSpec,
-    words: Vec<Bytes>,
-) -> Result<Part, crate::failure::Failure> {
-    let readable = prefixes(ctx, spec, READ);
-    let step = if readable.iter().any(Bytes::is_empty) {
+/// A command that changes the indexes of all shards, for a user who may read the keys with these prefixes.
+fn definition(words: Vec<Bytes>, readable: Vec<Bytes>) -> Work {
+    Work::Single(if readable.iter().any(Bytes::is_empty) {
         request::Step::command(Vec::new(), words, Access::Write)
     } else {
         let count = Bytes::from(readable.len().to_string());
         request::Step::internal(Internal::DefineIndex, [vec![count], readable, words].concat())
-    };
-    let (_, request) = ctx.address(0, Work::Single(step))?;
-    Ok(Part::routed(request, ctx.node, ctx.stream()))
+    })
 }
 
 /// The prefixes on all of whose keys the client's user has these rights with this command.
@@ -163,6 +155,10 @@ struct Search {
     phase: Phase,
     /// Names the shards' latest snapshots.
     listing: u64,
+    /// Whether the shards may still hold those.
+    has_snapshots: bool,
+    /// While they are told to drop them: what follows.
+    after_closing: Option<Next>,
     /// The messages of the round so far. `None` also stands for a snapshot that is gone.
     answers: Vec<Option<Bytes>>,
     /// What a shard has replied in place of a message, with the index of its request. The first one counts.
@@ -174,8 +170,8 @@ struct Search {
 enum Goal {
     /// The reply. A cursor gets this id, and belongs to this user.
     Reply(u64, Bytes),
-    /// The keys are deleted, page by page, and then this request drops the index.
-    Delete(Part),
+    /// The keys are deleted, page by page, and then the index of this name is dropped. With the prefixes that the user may read.
+    Delete(Bytes, Vec<Bytes>),
 }
 
 #[derive(Debug)]
@@ -190,6 +186,20 @@ enum Phase {
 
 impl MultiStep for Search {
     fn take(&mut self, index: usize, outcome: ClientOutcome, node: &NodeView) -> Option<(usize, Part)> {
+        if self.after_closing.is_some() {
+            return None;
+        }
+        if self.gather.timeout_ms().is_some()
+            && matches!(
+                outcome,
+                ClientOutcome::NotApplied(
+                    quorate_store::Refusal::Delayed(_) | quorate_store::Refusal::Behind
+                )
+            )
+        {
+            self.outcomes.refuse("", "Timeout limit was reached".into());
+            return None;
+        }
         match self.outcomes.record(outcome, node)? {
             _ if matches!(self.phase, Phase::Opening) => {}
             Answer::Reply(reply) if self.reply.as_ref().is_none_or(|(first, _)| index < *first) => {
@@ -201,7 +211,43 @@ impl MultiStep for Search {
         None
     }
 
+    /// The last round of a query drops the shards' snapshots. If it does not get that far, a further round does, because a
+    /// snapshot keeps the engine from freeing memory.
     fn advance(&mut self, node: &NodeView, wall_ms: u64) -> Next {
+        if let Some(next) = self.after_closing.take() {
+            return next;
+        }
+        let (listing, had_snapshots) = (self.listing, self.has_snapshots);
+        let next = self.next(node, wall_ms);
+        let is_abandoned = self.listing != listing || self.has_snapshots && matches!(next, Next::Reply(_));
+        let close = |slot| ask(slot, Some(listing), Gather::closing()).within(CLOSING_MS);
+        if !(had_snapshots && is_abandoned) || node.routes.is_empty() {
+            return next;
+        }
+        self.after_closing = Some(next);
+        Next::Round(
+            node.routes
+                .iter()
+                .map(|route| close(route.span.first_slot()))
+                .collect(),
+        )
+    }
+}
+
+/// The request that carries a message to the shard of a slot.
+fn ask(slot: u16, listing: Option<u64>, message: Bytes) -> Part {
+    let query = Query::Search(Box::new(SearchQuery {
+        slot,
+        listing,
+        message,
+    }));
+    Part::to_slot(slot, ForwardBody::Read(query))
+        .forwarded()
+        .at_leader()
+}
+
+impl Search {
+    fn next(&mut self, node: &NodeView, wall_ms: u64) -> Next {
         if let Some(text) = self.outcomes.error() {
             return Next::error(text);
         }
@@ -212,12 +258,12 @@ impl MultiStep for Search {
             &self.goal,
         ) {
             // FT.DROPINDEX has words of its own for this.
-            (Phase::Gathering, Some((_, reply)), Goal::Delete(_)) if is_missing(&reply) => {
-                return self.drop_index();
+            (Phase::Gathering, Some((_, reply)), Goal::Delete(..)) if is_missing(&reply) => {
+                return self.drop_index(node);
             }
             (_, Some((_, reply)), _) => return Next::Reply(Answer::Reply(reply).into()),
             (Phase::Dropping, ..) => return Next::Reply(Answer::Ok.into()),
-            (Phase::Deleting(None), ..) => return self.drop_index(),
+            (Phase::Deleting(None), ..) => return self.drop_index(node),
             (Phase::Deleting(Some(request)), ..) => match Gather::new(request) {
                 Ok(gather) => self.gather = gather,
                 Err(Refusal(text)) => return Next::error(text),
@@ -228,6 +274,7 @@ impl MultiStep for Search {
         match self.gather.advance(std::mem::take(&mut self.answers), &shards) {
             Step::TakeSnapshots => {
                 (self.phase, self.listing) = (Phase::Opening, self.listing + 1);
+                self.has_snapshots = true;
                 let work = Work::Snapshot {
                     view: self.listing,
                     databases: Vec::new(),
@@ -245,27 +292,20 @@ impl MultiStep for Search {
             } => {
                 self.answers = vec![None; messages.len()];
                 let listing = from_snapshots.then_some(self.listing);
-                let part = |(slot, message)| {
-                    let query = Query::Search(Box::new(SearchQuery {
-                        slot,
-                        listing,
-                        message,
-                    }));
-                    self.limited(
-                        Part::to_slot(slot, ForwardBody::Read(query))
-                            .forwarded()
-                            .at_leader(),
-                    )
-                };
+                let part = |(slot, message)| self.limited(ask(slot, listing, message));
                 Next::Round(messages.into_iter().map(part).collect())
             }
-            Step::Done(Output::Reply(reply)) => Next::Reply(Answer::Reply(reply).into()),
-            Step::Done(Output::Page(page)) => self.take_page(page, node, wall_ms),
+            Step::Done(Output::Reply(reply)) => {
+                self.has_snapshots &= matches!(reply.tokens().next(), Some(Token::Error(_)));
+                Next::Reply(Answer::Reply(reply).into())
+            }
+            Step::Done(Output::Page(page)) => {
+                self.has_snapshots = false;
+                self.take_page(page, node, wall_ms)
+            }
         }
     }
-}
 
-impl Search {
     fn limited(&self, part: Part) -> Part {
         match self.gather.timeout_ms() {
             Some(timeout_ms) => part.within(timeout_ms),
@@ -275,30 +315,35 @@ impl Search {
 
     fn take_page(&mut self, page: Page, node: &NodeView, wall_ms: u64) -> Next {
         let request = self.gather.request();
-        if let Goal::Reply(id, user) = &self.goal {
-            let reply = node
-                .cursors
-                .0
-                .lock()
-                .add((*id, user.clone()), request, page, wall_ms);
-            return Next::Reply(Answer::Reply(reply).into());
+        match &mut self.goal {
+            Goal::Delete(name, _) => name.clone_from(&page.index),
+            Goal::Reply(id, user) => {
+                let reply = node
+                    .cursors
+                    .0
+                    .lock()
+                    .add((*id, user.clone()), request, page, wall_ms);
+                return Next::Reply(Answer::Reply(reply).into());
+            }
         }
         let delete =
             |key: Bytes| Part::to_slot(slot_of(&key), ForwardBody::Write(Op::Delete { key })).forwarded();
         let parts = Vec::from_iter(page.keys().map(delete));
         if parts.is_empty() {
-            return self.drop_index();
+            return self.drop_index(node);
         }
         self.phase = Phase::Deleting(request.after(&page));
         self.outcomes = Outcomes::of_writes(0);
         Next::Round(parts)
     }
 
-    fn drop_index(&mut self) -> Next {
-        let Goal::Delete(part) = &self.goal else {
+    fn drop_index(&mut self, node: &NodeView) -> Next {
+        let Goal::Delete(name, readable) = &self.goal else {
             unreachable!("only FT.DROPINDEX deletes")
         };
         (self.phase, self.outcomes) = (Phase::Dropping, Outcomes::of_writes(0));
-        Next::Round(vec![part.clone()])
+        let work = definition(vec!["FT.DROPINDEX".into(), name.clone()], readable.clone());
+        let request = request::Request::of_client(0, work, self.listing);
+        Next::Round(vec![Part::routed(request, node, self.listing)])
     }
 }

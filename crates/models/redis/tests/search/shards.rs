@@ -8,7 +8,8 @@ use quorate_model_redis::{
 };
 use quorate_model_search::tasks::{self, Pending};
 use quorate_model_search::{
-    self as search, CodeCache, Cursors, Error, Fetched, Gather, Indexer, Output, Request, Served, Shard, Step,
+    self as search, Cursors, Error, Fetched, Gather, IndexCache, Indexer, Output, Request, Served, Shard,
+    Step,
 };
 use quorate_proto::{Op, Reply, Run, Token};
 use quorate_request::SLOTS;
@@ -25,7 +26,7 @@ pub(super) struct Shards {
     pub(super) known: Vec<u16>,
     pub(super) now_ms: u64,
     pub(super) readable: Vec<Bytes>,
-    codes: CodeCache,
+    cache: IndexCache,
     cursors: Cursors,
     last_id: u64,
 }
@@ -73,7 +74,7 @@ impl Shards {
             known: borders.to_vec(),
             now_ms: 1_000,
             readable: vec![Bytes::new()],
-            codes: CodeCache::new(cache_bytes),
+            cache: IndexCache::new(cache_bytes),
             cursors: Cursors::new(64 << 10),
             last_id: 0,
         }
@@ -244,7 +245,7 @@ impl Shards {
 
     fn serve(&mut self, slot: u16, message: &[u8]) -> Result<Bytes, Reply> {
         loop {
-            match search::serve(&self.view, &self.shard(slot), &self.codes, self.now_ms, message).unwrap() {
+            match search::serve(&self.view, &self.shard(slot), &self.cache, self.now_ms, message).unwrap() {
                 Served::Reply(reply) => return Err(reply),
                 Served::Message { bytes, .. } => return Ok(bytes),
                 Served::Behind(_) => self.step(slot, 50),

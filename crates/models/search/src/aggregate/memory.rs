@@ -10,8 +10,8 @@ use crate::error::{Refusal, refuse};
 const BYTES_MAX: usize = 128 << 20;
 /// The least share of a shard, if the results of many go to one node.
 const SHARE_BYTES_MIN: usize = 2 << 20;
-/// The most operands that the stages after the first may evaluate. Nothing can interrupt them.
-const WORK_MAX: usize = 1 << 26;
+/// The most [work](crate::expression::Work) of the stages after the first. Nothing can interrupt them.
+const WORK_MAX: usize = 256 << 20;
 
 pub(crate) struct Memory {
     bytes_max: usize,
@@ -21,11 +21,17 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// The allowance of one among so many shards.
-    pub(crate) fn share_of(shards: usize) -> Self {
+    pub(crate) fn whole() -> Self {
+        Self::share(1, 1)
+    }
+
+    /// The allowance of a shard that has `own` of `all` documents.
+    pub(crate) fn share(own: u64, all: u64) -> Self {
         let node_max = claims::read_bytes_max().map_or(usize::MAX, |bytes| bytes as usize);
         Self {
-            bytes_max: (BYTES_MAX / shards.max(1)).max(SHARE_BYTES_MIN).min(node_max),
+            bytes_max: ((BYTES_MAX as f64 * own as f64 / all.max(1) as f64) as usize)
+                .clamp(SHARE_BYTES_MIN, BYTES_MAX)
+                .min(node_max),
             granted: Cell::new(0),
             work: Cell::new(0),
         }
@@ -50,8 +56,8 @@ impl Memory {
         Ok(())
     }
 
-    pub(super) fn spend_work(&self, operands: usize) -> Result<(), Refusal> {
-        self.work.set(self.work.get().saturating_add(operands));
+    pub(super) fn spend_work(&self, bytes: usize) -> Result<(), Refusal> {
+        self.work.set(self.work.get().saturating_add(bytes));
         if self.work.get() > WORK_MAX {
             refuse!("ERR the steps after the first GROUPBY or SORTBY have too many rows and terms");
         }

@@ -17,12 +17,14 @@ pub(crate) use self::reducers::Reducer;
 pub use self::table::Page;
 pub(crate) use self::table::{Table, write_results};
 use crate::error::Refusal;
-use crate::expression::Expression;
+use crate::expression::{Expression, Work};
 use crate::plan::Plan;
 use crate::value::Value;
 
 /// The memory of a group or a row besides its values.
 const ROW_BYTES: usize = 64;
+/// The [`Work`] of finding a group, or of adding to one of its reducers.
+const GROUP_WORK: usize = 128;
 
 pub(crate) type Row = Vec<Value>;
 
@@ -80,14 +82,6 @@ pub(crate) struct Sink<'a> {
 }
 
 impl Stage {
-    /// The operands that it evaluates for each row.
-    pub(crate) fn width(&self) -> usize {
-        let width = |(Transform::Apply(expression, _) | Transform::Filter(expression)): &Transform| {
-            expression.width()
-        };
-        self.transforms.iter().map(width).sum()
-    }
-
     /// Whether it only counts the rows.
     pub(crate) fn only_counts(&self) -> bool {
         self.transforms.is_empty() && matches!(self.end, End::Arrange(Arrangement { count: 0, .. }))
@@ -121,7 +115,7 @@ impl Arrangement {
         }
     }
 
-    fn end(&self) -> usize {
+    pub(crate) fn end(&self) -> usize {
         self.offset.saturating_add(self.count)
     }
 
@@ -155,23 +149,23 @@ impl<'a> Sink<'a> {
     }
 
     /// Passes a row through the stage. Returns whether further rows can change the result.
-    pub(crate) fn offer(&mut self, row: &mut [Value]) -> Result<bool, Refusal> {
+    pub(crate) fn offer(&mut self, row: &mut [Value], work: &mut Work) -> Result<bool, Refusal> {
         let mut computed = 0;
         for transform in &self.stage.transforms {
             match transform {
                 Transform::Apply(expression, column) => {
-                    row[*column] = expression.evaluate(row)?;
+                    row[*column] = expression.evaluate(row, work)?;
                     computed += row[*column].bytes();
                     self.memory.check(self.bytes + computed)?;
                 }
-                Transform::Filter(expression) if expression.evaluate(row)?.is_true() => {}
+                Transform::Filter(expression) if expression.evaluate(row, work)?.is_true() => {}
                 Transform::Filter(_) => return Ok(true),
             }
         }
         self.collected.seen += 1;
         match &self.stage.end {
             End::Arrange(arrangement) => self.keep(arrangement, row)?,
-            End::Group(grouping) => self.add_to_groups(grouping, row, &mut Vec::new())?,
+            End::Group(grouping) => self.add_to_groups(grouping, row, &mut Vec::new(), work)?,
         }
         Ok(self
             .stage
@@ -204,7 +198,13 @@ impl<'a> Sink<'a> {
     }
 
     /// Completes the key of a group. A row with a list belongs to the group of each element.
-    fn add_to_groups(&mut self, grouping: &Grouping, row: &[Value], key: &mut Row) -> Result<(), Refusal> {
+    fn add_to_groups(
+        &mut self,
+        grouping: &Grouping,
+        row: &[Value],
+        key: &mut Row,
+        work: &mut Work,
+    ) -> Result<(), Refusal> {
         let (start, mut rest) = (
             key.len(),
             grouping.by[key.len()..].iter().map(|column| &row[*column]),
@@ -221,15 +221,17 @@ impl<'a> Sink<'a> {
             is_list
         });
         if let Some(list) = list {
+            work.add(list.bytes())?;
             let mut elements = list.elements().to_vec();
             elements.sort_unstable();
             elements.dedup();
             for element in elements {
                 key.push(element);
-                self.add_to_groups(grouping, row, key)?;
+                self.add_to_groups(grouping, row, key, work)?;
                 key.pop();
             }
         } else {
+            work.add(GROUP_WORK * (1 + grouping.reducers.len()) + bytes_of(key))?;
             let own = grouping
                 .reducers
                 .iter()
@@ -335,10 +337,12 @@ impl Plan {
             total = rows.len() as u64;
         }
         for stage in &self.stages[1..] {
-            memory.spend_work(rows.len() * (1 + stage.width()))?;
             let mut sink = Sink::new(stage, memory);
             for mut row in rows {
-                if !sink.offer(&mut row)? {
+                let mut work = Work(size_of_val(&*row));
+                let wants_more = sink.offer(&mut row, &mut work)?;
+                memory.spend_work(work.0)?;
+                if !wants_more {
                     break;
                 }
             }

@@ -28,6 +28,8 @@ pub(crate) struct Table {
 /// Rows for a cursor.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Page {
+    /// The name of the index. Later pages use it, and not an alias, which may move meanwhile.
+    pub index: Bytes,
     pub(crate) total: u64,
     /// Each is an encoded [`Reply`].
     pub(crate) rows: VecDeque<Bytes>,
@@ -39,8 +41,8 @@ pub struct Page {
 impl Table {
     pub(crate) fn output(
         &self,
-        total: u64,
-        rows: &[Row],
+        index: &Bytes,
+        (total, rows): (u64, &[Row]),
         is_resp3: bool,
         memory: &Memory,
     ) -> Result<Output, Refusal> {
@@ -61,6 +63,7 @@ impl Table {
             .last()
             .filter(|_| self.is_streamed && rows.len() == paging.rows);
         Ok(Output::Page(Page {
+            index: index.clone(),
             total,
             rows: encoded.iter().map(|row| row.as_bytes().clone()).collect(),
             paging,

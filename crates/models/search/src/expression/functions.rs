@@ -202,7 +202,11 @@ fn parse_time(values: &[Value]) -> Option<Value> {
 
 fn count_occurrences(values: &[Value]) -> Option<Value> {
     let [whole, part] = [text(&values[0])?, text(&values[1])?].map(String::from_utf8_lossy);
-    Some(Value::Number(whole.matches(&*part).count() as f64))
+    let count = match &*part {
+        "" => whole.chars().count() + 1,
+        part => whole.matches(part).count(),
+    };
+    Some(Value::Number(count as f64))
 }
 
 /// A negative offset counts from the end. A negative length leaves out so many bytes there.

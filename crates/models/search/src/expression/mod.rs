@@ -36,6 +36,26 @@ pub(crate) enum Expression {
     Call(&'static Function, Vec<Expression>),
 }
 
+/// What has been computed for one row, as the bytes of all values, also intermediate ones.
+#[derive(Debug, Default)]
+pub(crate) struct Work(pub(crate) usize);
+
+impl Work {
+    /// Nothing can interrupt the work on a row.
+    const MAX: usize = 32 << 20;
+
+    pub(crate) fn add(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.0 += bytes;
+        if self.0 > Self::MAX {
+            refuse!(
+                "ERR the expressions and groups of one row take more than {} MiB of values",
+                Self::MAX >> 20
+            );
+        }
+        Ok(())
+    }
+}
+
 /// Finds the column of a property.
 type ColumnOf<'a> = dyn FnMut(&[u8]) -> Result<usize, Refusal> + 'a;
 
@@ -54,37 +74,27 @@ impl Expression {
         }
     }
 
-    pub(crate) fn evaluate(&self, row: &[Value]) -> Result<Value, Refusal> {
-        match self {
+    pub(crate) fn evaluate(&self, row: &[Value], work: &mut Work) -> Result<Value, Refusal> {
+        let value = match self {
             Self::Constant(value) => Ok(value.clone()),
             Self::Column(column) => Ok(row[*column].clone()),
-            Self::Not(inner) => Ok((!inner.evaluate(row)?.is_true()).into()),
+            Self::Not(inner) => Ok((!inner.evaluate(row, work)?.is_true()).into()),
             Self::Chain(first, rest) => {
                 rest.iter()
-                    .try_fold(first.evaluate(row)?, |left, (operator, right)| {
+                    .try_fold(first.evaluate(row, work)?, |left, (operator, right)| {
                         Ok(match *operator {
-                            "||" => (left.is_true() || right.evaluate(row)?.is_true()).into(),
-                            "&&" => (left.is_true() && right.evaluate(row)?.is_true()).into(),
-                            _ => apply(operator, &left, &right.evaluate(row)?)?,
+                            "||" => (left.is_true() || right.evaluate(row, work)?.is_true()).into(),
+                            "&&" => (left.is_true() && right.evaluate(row, work)?.is_true()).into(),
+                            _ => apply(operator, &left, &right.evaluate(row, work)?)?,
                         })
                     })
             }
             Self::Call(function, arguments) => {
-                function.call(arguments.iter().map(|argument| argument.evaluate(row)))
+                function.call(arguments.iter().map(|argument| argument.evaluate(row, work)))
             }
-        }
-    }
-
-    /// The number of its operands.
-    pub(crate) fn width(&self) -> usize {
-        match self {
-            Self::Constant(_) | Self::Column(_) => 1,
-            Self::Not(inner) => inner.width(),
-            Self::Chain(first, rest) => {
-                first.width() + rest.iter().map(|(_, part)| part.width()).sum::<usize>()
-            }
-            Self::Call(_, arguments) => 1 + arguments.iter().map(Self::width).sum::<usize>(),
-        }
+        }?;
+        work.add(value.bytes())?;
+        Ok(value)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::Node;
 use super::parse::{Parser, check_indexes_empty, joined};
-use crate::error::Refusal;
+use crate::error::{Refusal, refuse};
 use crate::rows::{TAG, name};
 use crate::schema::{Field, Kind};
 use crate::text::{folded, unescaped};
@@ -40,6 +40,12 @@ impl Parser<'_> {
         let text = match self.text.rest() {
             [b'"' | b'\'', ..] if is_later => unescaped(self.text.quoted()?).into_owned(),
             [b'$', ..] if is_later => self.parameter()?.to_vec(),
+            [b'"' | b'\'' | b'$', ..] | [b'w', b'\'', ..] => {
+                refuse!(
+                    "{}; quotes and parameters need DIALECT 2",
+                    self.text.syntax_error().0
+                )
+            }
             _ => self.bare_tag()?,
         };
         let text = if folds { folded(&text).into_owned() } else { text };

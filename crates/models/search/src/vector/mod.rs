@@ -4,14 +4,13 @@
 //! the true distances of the most promising ones. So no answer depends on the order of the writes, and a filter only makes
 //! the scan shorter.
 
-mod cache;
+mod blocks;
 mod codes;
 mod nearest;
 
 use half::{bf16, f16};
 use multiversion::multiversion;
 
-pub use self::cache::CodeCache;
 pub(crate) use self::codes::Probe;
 use crate::error::{Refusal, refuse};
 

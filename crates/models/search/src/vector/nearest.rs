@@ -1,12 +1,12 @@
 //! Finds the documents of a shard whose vectors are nearest to a query's, or within a radius.
 
 use std::collections::BinaryHeap;
-use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Probe;
+use crate::cache::among;
 use crate::index::Index;
 use crate::rows::{Id, VECTOR, name};
 use crate::value::Value;
@@ -172,9 +172,6 @@ impl Index<'_> {
         mut take: impl FnMut(Id, f64) -> Result<f64, EngineError>,
     ) -> Result<(), EngineError> {
         let code_bytes = probe.field.code_bytes();
-        let among = |all: &[Id], ids: Range<Id>| {
-            all.partition_point(|id| *id < ids.start)..all.partition_point(|id| *id < ids.end)
-        };
         let (mut bounds, mut picked) = (Vec::new(), Vec::new());
         let is_needed = |ids| candidates.is_none_or(|candidates| !among(candidates, ids).is_empty());
         self.for_each_block(probe, is_needed, |block| {
@@ -185,13 +182,13 @@ impl Index<'_> {
                     for id in &candidates[among(candidates, *first..last + 1)] {
                         let start = block.ids.partition_point(|own| own < id);
                         let end = start + block.ids[start..].iter().take_while(|own| *own == id).count();
-                        probe.put_bounds(&block.codes[start * code_bytes..end * code_bytes], &mut bounds);
+                        probe.put_bounds(&block.values[start * code_bytes..end * code_bytes], &mut bounds);
                         picked.resize(bounds.len(), *id);
                     }
                     &picked
                 }
                 _ => {
-                    probe.put_bounds(&block.codes, &mut bounds);
+                    probe.put_bounds(&block.values, &mut bounds);
                     &block.ids
                 }
             };

@@ -89,12 +89,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         area: "search",
-        name: "stale-codes-are-used",
-        breaks: "IX4: cached codes of vectors are used although their group has changed",
+        name: "stale-blocks-are-used",
+        breaks: "IX4: cached postings and codes are used although their documents have changed",
         suite: "search",
         check: "assertion",
-        file: "crates/models/search/src/vector/cache.rs",
-        original: "Some(block) if `block.fingerprint == totals.fingerprint` =>",
+        file: "crates/models/search/src/cache.rs",
+        original: "`self.fingerprint == fingerprint`",
         replacement: "true",
     },
     Mutant {

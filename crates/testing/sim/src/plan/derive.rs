@@ -361,7 +361,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         read_jobs_min,
         budget_bytes: StoreOptions::default().budget_bytes,
         // So small that some groups of codes do not fit.
-        vector_cache_bytes: 4 << 10,
+        index_cache_bytes: 4 << 10,
         spill_from_bytes: *Rng::new(seed ^ 0x5B11).pick(&[0, 300, 20_000, 8 << 20]),
         work_rows_max: *Rng::new(seed ^ 0x10B5).pick(&[0, 2, 8, 32, 1024, 1024]),
         coordinators_min: *Rng::new(seed ^ 0xC00D).pick(&[1, 2, 3, 4]),

@@ -1,0 +1,133 @@
+//! Reads the postings of a shard's index. The lists of single words and tags are cached, each as one block.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use quorate_model_common::layout::malformed;
+use quorate_storage::engine::EngineError;
+
+use crate::cache::{Block, Key, Part};
+use crate::index::Index;
+use crate::query::Pattern;
+use crate::rows::{Id, Rows, end_of, hash, ids_of, kept_part, whole_name};
+use crate::totals::group_of;
+
+/// After so many postings of a word that does not fit a pattern, it is quicker to seek the next word.
+const SKIP_AFTER: usize = 32;
+/// A cached list is brought up to date if at most this share (1/n) of the groups of slots has changed. Its reader may need only
+/// its beginning.
+const CHANGED_SHARE: usize = 4;
+/// Going through so many cached postings takes about as long as reading a row.
+const CACHED_PER_ROW: usize = 64;
+
+impl Index<'_> {
+    /// Passes the documents that have an item to `take`, in order, while that returns true.
+    pub(crate) fn postings(&self, name: &[u8], mut take: impl FnMut(Id) -> bool) -> Result<(), EngineError> {
+        let key = (self.id, hash(name), self.shard.slots.start);
+        if let Some(block) = self.cached_postings(key, name)? {
+            let visible = block.ids.iter().filter(|id| self.is_visible(**id));
+            let taken = visible.take_while(|id| take(**id)).count();
+            return self.view.charge((1 + taken / CACHED_PER_ROW) as u64);
+        }
+        let (mut block, mut is_whole, ids_max) = (Block::default(), true, self.cache.ids_max(0));
+        self.stored_postings(name, ids_of(&self.shard.slots), |id| {
+            block.ids.extend(is_whole.then_some(id));
+            let goes_on = !self.is_visible(id) || take(id);
+            is_whole &= goes_on && block.ids.len() <= ids_max;
+            goes_on
+        })?;
+        if is_whole && !block.ids.is_empty() {
+            self.cache.insert(key, block, self.parts());
+        }
+        Ok(())
+    }
+
+    fn cached_postings(&self, key: Key, name: &[u8]) -> Result<Option<Arc<Block>>, EngineError> {
+        let old = match self.cache.get(key) {
+            Some(block) if !block.is_current(self.fingerprint) => block,
+            current => return Ok(current),
+        };
+        let (parts, mut changed, mut documents) = (self.parts(), 0, 0);
+        for (_, (_, totals)) in parts.iter().zip(&self.groups).filter(|(part, _)| !old.has(part)) {
+            changed += 1;
+            documents += (totals.documents + totals.failures) as usize;
+        }
+        if changed * CHANGED_SHARE > parts.len() || old.ids.len() + documents > self.cache.ids_max(0) {
+            return Ok(None);
+        }
+        let block = old.refreshed(&parts, |ids, block| {
+            self.stored_postings(name, ids, |id| {
+                block.ids.push(id);
+                true
+            })
+        })?;
+        Ok(Some(self.cache.insert(key, block, parts)))
+    }
+
+    fn parts(&self) -> Vec<Part> {
+        let groups = self.groups.iter();
+        groups
+            .map(|(slot, totals)| (group_of(&self.shard.slots, *slot), totals.fingerprint))
+            .collect()
+    }
+
+    /// Also those of documents that have expired.
+    fn stored_postings(
+        &self,
+        name: &[u8],
+        ids: Range<Id>,
+        mut take: impl FnMut(Id) -> bool,
+    ) -> Result<(), EngineError> {
+        let [start, end] = [ids.start, ids.end].map(|id| self.rows.of(name, id));
+        self.view
+            .visit(&start, &end, &mut |row, _| Ok(take(split(row)?.1)))
+    }
+
+    /// Like [`Self::postings`], for a range of rows. `take` also gets the [body](Rows::split) of each.
+    pub(crate) fn postings_between(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        mut take: impl FnMut(&[u8], Id) -> bool,
+    ) -> Result<(), EngineError> {
+        self.view.visit(start, end, &mut |row, _| {
+            let (body, id) = split(row)?;
+            Ok(!self.is_visible(id) || take(body, id))
+        })
+    }
+
+    /// Like [`Self::postings`], for all items that may fit a pattern, in the order of their names. `take` gets no name for an
+    /// item that is too long to tell by its posting.
+    pub(crate) fn expansions(
+        &self,
+        pattern: &Pattern,
+        mut take: impl FnMut(Option<&[u8]>, Id) -> bool,
+    ) -> Result<(), EngineError> {
+        let start = self.rows.at(kept_part(&pattern.prefix));
+        let (end, mut next) = (end_of(&start), Some(start));
+        let (mut current, mut fits, mut passed) = (Vec::new(), false, 0);
+        while let Some(start) = next.take() {
+            self.postings_between(&start, &end, |body, id| {
+                if body != current {
+                    body.clone_into(&mut current);
+                    (fits, passed) = (whole_name(body).is_none_or(|name| pattern.matches(name)), 0);
+                }
+                if fits {
+                    return take(whole_name(body), id);
+                }
+                passed += 1;
+                next = (passed == SKIP_AFTER).then(|| {
+                    self.rows
+                        .at(&[body, &ids_of(&self.shard.slots).end.to_be_bytes()].concat())
+                });
+                next.is_none()
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// The [body](Rows::split) of a posting, and its document.
+pub(crate) fn split(row: &[u8]) -> Result<(&[u8], Id), EngineError> {
+    Rows::split(row).ok_or_else(|| malformed("posting of a search index"))
+}

@@ -1,0 +1,97 @@
+//! Reads the codes of a field's vectors, from the cache if they fit it. It has a block for each group of slots.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use quorate_storage::engine::EngineError;
+
+use super::Probe;
+use crate::cache::{Block, Key};
+use crate::index::Index;
+use crate::rows::{CODE, Id, Rows, SLOT_TOTALS, hash, ids_of, name};
+use crate::totals::{self, group_of};
+
+/// How many bytes of codes are read at a time if they are not cached.
+const PAGE_BYTES: usize = 1 << 20;
+
+impl Index<'_> {
+    /// Passes all codes of the probe's field to `take`, in order, except those of groups for which `is_needed` is false.
+    pub(super) fn for_each_block<E: From<EngineError>>(
+        &self,
+        probe: &Probe,
+        is_needed: impl Fn(Range<Id>) -> bool,
+        mut take: impl FnMut(&Block) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (code_bytes, name) = (probe.field.code_bytes(), hash(&name(CODE, probe.number, &[])));
+        for (first_slot, totals) in self.groups.iter().filter(|(_, totals)| totals.vector_bytes > 0) {
+            let slots = group_of(&self.shard.slots, *first_slot);
+            let mut ids = ids_of(&slots);
+            if !is_needed(ids.clone()) {
+                continue;
+            }
+            let count_max = totals.vector_bytes as usize / (probe.field.bytes() + code_bytes);
+            if count_max <= self.cache.ids_max(code_bytes) {
+                let key = (self.id, name, slots.start);
+                take(&*self.cached_codes(probe, key, &slots, totals.fingerprint)?)?;
+                continue;
+            }
+            while !ids.is_empty() {
+                let mut page = Block::default();
+                ids.start = self.read_codes(probe, ids.clone(), PAGE_BYTES, &mut page)?;
+                take(&page)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn cached_codes(
+        &self,
+        probe: &Probe,
+        key: Key,
+        slots: &Range<u16>,
+        fingerprint: u128,
+    ) -> Result<Arc<Block>, EngineError> {
+        let old = match self.cache.get(key) {
+            Some(block) if block.is_current(fingerprint) => return Ok(block),
+            stale => stale.unwrap_or_default(),
+        };
+        let per_slot = totals::read(self.view, self.rows, SLOT_TOTALS, slots)?;
+        let parts = Vec::from_iter(
+            per_slot
+                .iter()
+                .map(|(slot, totals)| (*slot..slot + 1, totals.fingerprint)),
+        );
+        let block = old.refreshed(&parts, |ids, block| {
+            self.read_codes(probe, ids, usize::MAX, block).map(drop)
+        })?;
+        Ok(self.cache.insert(key, block, parts))
+    }
+
+    /// Appends codes from their rows, until the block has `bytes`. Returns the first id that it has not read.
+    fn read_codes(
+        &self,
+        probe: &Probe,
+        ids: Range<Id>,
+        bytes: usize,
+        block: &mut Block,
+    ) -> Result<Id, EngineError> {
+        let (name, mut next) = (name(CODE, probe.number, &[]), ids.end);
+        self.view.visit(
+            &self.rows.of(&name, ids.start),
+            &self.rows.of(&name, ids.end),
+            &mut |row, codes| {
+                let (_, id) = Rows::split(row).unwrap_or_default();
+                if block.values.len() >= bytes {
+                    next = id;
+                    return Ok(false);
+                }
+                for code in codes.chunks_exact(probe.field.code_bytes()) {
+                    block.ids.push(id);
+                    block.values.extend_from_slice(code);
+                }
+                Ok(true)
+            },
+        )?;
+        Ok(next)
+    }
+}
