@@ -6,9 +6,10 @@
 //!
 //! Codes such as B1 name rules in `docs/internals/rules.md`.
 
+use bytes::Bytes;
 use quorate_migrate::UserData;
 use quorate_model_redis::DATABASES;
-use quorate_model_redis::backup::{kind_of_record, slot_of_record};
+use quorate_model_redis::backup::{Definition, kind_of_record, slot_of_record};
 use quorate_proto::{Content, Field, Moment, Record};
 use quorate_request::SLOTS;
 use xxhash_rust::xxh3::xxh3_64_with_seed as hash;
@@ -21,6 +22,10 @@ pub(super) struct Sum {
     pub(super) digest: u64,
 }
 
+/// The most search indexes that a cluster has, and the most bytes of their names.
+const INDEXES_MAX: usize = 4096;
+const INDEX_NAMES_BYTES_MAX: usize = 1 << 20;
+
 /// The class of keys without a deadline.
 const NO_DEADLINE: usize = 64;
 
@@ -29,6 +34,8 @@ pub(super) struct Contents {
     pub(super) shards: Vec<Moment>,
     /// The number of keys in each database.
     pub(super) databases: [u64; DATABASES as usize],
+    /// The names of the search indexes, in order.
+    pub(super) indexes: Vec<Bytes>,
     /// The slot of the last record.
     pub(super) slot: u16,
     since_ms: u64,
@@ -54,6 +61,7 @@ impl Contents {
         Self {
             shards: Vec::new(),
             databases: Default::default(),
+            indexes: Vec::new(),
             slot: 0,
             since_ms,
             sums: [Sum::default(); NO_DEADLINE + 1],
@@ -91,6 +99,20 @@ impl Contents {
         }
         self.slot = span.first_slot();
         self.shards.push(moment);
+        Ok(())
+    }
+
+    pub(super) fn add_index(&mut self, index: &Definition) -> Result<(), String> {
+        self.check_finished()?;
+        if self.shards.len() != 1 || self.databases[0] > 0 || self.indexes.last() >= Some(&index.name) {
+            return Err("a search index is out of place".into());
+        }
+        self.indexes.push(Bytes::copy_from_slice(&index.name));
+        if self.indexes.len() > INDEXES_MAX
+            || self.indexes.iter().map(Bytes::len).sum::<usize>() > INDEX_NAMES_BYTES_MAX
+        {
+            return Err("there are more search indexes than a cluster can have".into());
+        }
         Ok(())
     }
 

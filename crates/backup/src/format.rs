@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt as _;
 
 use bytes::Bytes;
-use quorate_model_redis::backup::{self, DryRun};
+use quorate_model_redis::backup::{self, Definition, DryRun};
 use quorate_model_redis::commands::dump::libraries;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_proto::{BACKUP_MAGIC as MAGIC, Moment, Record, decode_moment, encode_moment, limits};
@@ -33,6 +33,8 @@ const VERSION: u32 = ONLY_KEYS + WITH_USERS + WITH_FUNCTIONS + WITH_ORDERED + WI
 const FIELD_DEADLINES: u32 = 100;
 /// Added instead in a file that has documents or Bloom filters.
 const MODULE_TYPES: u32 = 200;
+/// Added instead in a file that has search indexes.
+const INDEXES: u32 = 300;
 
 const SHARD: u8 = 1;
 const PAGE: u8 = 2;
@@ -40,6 +42,7 @@ const END: u8 = 3;
 const USERS: u8 = 4;
 const FUNCTIONS: u8 = 5;
 const ORDERED: u8 = 6;
+const INDEX: u8 = 7;
 
 /// The size of a frame's header: its kind and length.
 const HEAD_BYTES: usize = 5;
@@ -119,6 +122,10 @@ impl Writer {
         self.frame(out, PAGE, records)
     }
 
+    pub(super) fn index(&mut self, out: &mut impl Write, index: &Definition) -> io::Result<()> {
+        self.frame(out, INDEX, &backup::encode_index(index))
+    }
+
     pub(super) fn end(&mut self, out: &mut impl Write, sum: Sum) -> io::Result<()> {
         self.frame(out, END, &end_of(sum))
     }
@@ -141,6 +148,7 @@ impl Writer {
 /// Changes the version of a file that is written, if it has records that older builds cannot read.
 pub(super) fn mark_newer_records(file: &File, contents: &Contents) -> io::Result<()> {
     let mark = match (contents.has_module_types, contents.has_field_deadlines) {
+        _ if !contents.indexes.is_empty() => INDEXES,
         (true, _) => MODULE_TYPES,
         (false, true) => FIELD_DEADLINES,
         (false, false) => return Ok(()),
@@ -164,6 +172,7 @@ pub(super) enum Piece {
     /// A piece of the ordered keys, and its encoded size.
     Ordered(OrderedPiece, usize),
     Shard,
+    Index(Definition),
     /// Records, and their bytes.
     Page(Vec<Record>, Bytes),
     /// The end of a complete backup.
@@ -206,6 +215,7 @@ impl<R: Read> Reader<R> {
                 marked - FIELD_DEADLINES
             }
             marked if (MODULE_TYPES + 1..=MODULE_TYPES + VERSION).contains(&marked) => marked - MODULE_TYPES,
+            marked if (INDEXES + 1..=INDEXES + VERSION).contains(&marked) => marked - INDEXES,
             newer => return Err(Refusal::Newer(newer)),
         };
         reader.checksum = version.into();
@@ -283,6 +293,11 @@ impl<R: Read> Reader<R> {
                 self.contents.add(&records)?;
                 records.iter().try_for_each(|record| self.dry_run.check(record))?;
                 Ok(Piece::Page(records, body))
+            }
+            INDEX => {
+                let index = backup::decode_index(&body)?;
+                self.contents.add_index(&index)?;
+                Ok(Piece::Index(index))
             }
             END if body == end_of(self.contents.end()?) => Ok(Piece::End),
             END => Err("the keys are not those that were counted".into()),

@@ -14,6 +14,7 @@
 //! | `partial` | restores some keys into a cluster that has others |
 //! | `replayed` | makes a backup of some time from an archive |
 //! | `users`, `functions` | read and restore the users, and the libraries of functions |
+//! | `indexes` | restores only the search indexes |
 //! | `destination` | where a backup is written until it is whole |
 //! | `pace`, `report` | the rate limit and the progress bar; the summary at the end |
 
@@ -22,6 +23,7 @@ mod contents;
 mod destination;
 mod format;
 mod functions;
+mod indexes;
 mod ordered;
 mod pace;
 mod partial;
@@ -39,6 +41,7 @@ mod walk;
 
 pub use cluster::{Settings, connect};
 pub use functions::restore_functions;
+pub use indexes::restore_indexes;
 pub use ordered::{OldKeys, OrderedRestore};
 pub use partial::{restore_keys, restore_ordered};
 pub use reading::{open, verify};

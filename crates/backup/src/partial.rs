@@ -56,6 +56,9 @@ pub fn restore_keys(
     if report.ordered.is_some() {
         on_ordered_keys();
     }
+    if !report.contents.indexes.is_empty() {
+        (settings.note)("note: the backup's search indexes are left out; --indexes restores them");
+    }
     let user_data = user_data_of(&report, settings.note);
     let restore = Restore {
         choices,

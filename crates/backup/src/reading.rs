@@ -9,6 +9,7 @@ use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use quorate_migrate::{Failure, Page, UserData};
+use quorate_model_redis::backup::Definition;
 use quorate_proto::ordered::OrderedPiece;
 
 use crate::format::{Piece, Reader};
@@ -116,7 +117,7 @@ pub(crate) fn pages(
             user_data.extract(&mut records);
             Some(Ok(records))
         }
-        Ok(Piece::Shard | Piece::Ordered(..)) => Some(Ok(Vec::new())),
+        Ok(Piece::Shard | Piece::Index(_) | Piece::Ordered(..)) => Some(Ok(Vec::new())),
         Ok(Piece::End) => None,
         Err(refusal) => Some(Err(about(path, refusal).message)),
     }))
@@ -127,13 +128,37 @@ pub(crate) fn pieces(
     file: &File,
     path: &Path,
 ) -> Result<impl Iterator<Item = Result<OrderedPiece, Failure>>, Failure> {
+    picked(file, path, |piece| match piece {
+        Piece::Ordered(piece, _) => Some(piece),
+        _ => None,
+    })
+}
+
+pub(crate) fn indexes(
+    file: &File,
+    path: &Path,
+) -> Result<impl Iterator<Item = Result<Definition, Failure>>, Failure> {
+    picked(file, path, |piece| match piece {
+        Piece::Index(index) => Some(index),
+        _ => None,
+    })
+}
+
+fn picked<T>(
+    file: &File,
+    path: &Path,
+    pick: fn(Piece) -> Option<T>,
+) -> Result<impl Iterator<Item = Result<T, Failure>>, Failure> {
     let mut reader = reader(file, path)?;
     Ok(std::iter::from_fn(move || {
         loop {
             match reader.next() {
-                Ok(Piece::Ordered(piece, _)) => return Some(Ok(piece)),
-                Ok(Piece::Shard | Piece::Page(..)) => {}
                 Ok(Piece::End) => return None,
+                Ok(piece) => {
+                    if let Some(picked) = pick(piece) {
+                        return Some(Ok(picked));
+                    }
+                }
                 Err(refusal) => return Some(Err(about(path, refusal))),
             }
         }

@@ -147,6 +147,7 @@ fn write(
     };
     let mut writer = Writer::begin(out, users, functions.as_deref(), &spaces)?;
     let (mut tally, mut contents) = (spaces.first().map(|_| Tally::default()), Contents::new(0));
+    let mut indexes = state.indexes()?;
     let encoded = |piece: &OrderedPiece| {
         let mut bytes = Vec::new();
         piece.encode(&mut bytes);
@@ -166,6 +167,10 @@ fn write(
                 }
                 writer.shard(out, &moment)?;
                 contents.begin_shard(moment).map_err(Error::Keys)?;
+                for index in std::mem::take(&mut indexes) {
+                    contents.add_index(&index).map_err(Error::Keys)?;
+                    writer.index(out, &index)?;
+                }
             }
             Part::Page(page) if page.is_empty() => {}
             Part::Page(page) => {

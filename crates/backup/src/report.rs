@@ -66,6 +66,7 @@ impl Report {
         let ordered = self.ordered.as_ref()?;
         let has_no_more = self.users.is_none()
             && self.functions.is_none()
+            && self.contents.indexes.is_empty()
             && self.contents.shards.len() == 1
             && self.contents.sum().keys == 0
             && ordered.spaces() == [KeySpace::Etcd];
@@ -115,6 +116,9 @@ impl Report {
         if self.functions.is_some() {
             lines.push("code     libraries of functions are in the backup".to_owned());
         }
+        if !self.contents.indexes.is_empty() {
+            lines.push(format!("indexes  {}", self.index_names().join(", ")));
+        }
         if let Some(found) = self.found {
             let (found, expired) = (HumanCount(found), HumanCount(sum.keys - found));
             lines.push(format!(
@@ -123,6 +127,11 @@ impl Report {
         }
         lines.extend(self.restored_users.iter().flat_map(Restored::lines));
         lines.join("\n")
+    }
+
+    fn index_names(&self) -> Vec<String> {
+        let names = self.contents.indexes.iter();
+        names.map(|name| name.escape_ascii().to_string()).collect()
     }
 
     /// The non-empty databases, each with its number of keys.
@@ -152,6 +161,7 @@ impl Report {
             "databases": databases.collect::<Map<_, _>>(),
             "has-users": self.users.is_some(),
             "has-functions": self.functions.is_some(),
+            "indexes": self.index_names(),
             "digest": format!("{:016x}", sum.digest),
             "cluster": shards.first().map(|first| format!("{:032x}", first.cluster.0)),
             "shards": shards.iter().map(shard).collect::<Vec<_>>(),

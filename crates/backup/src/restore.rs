@@ -13,7 +13,7 @@ use bytes::Bytes;
 use quorate_client::Command;
 use quorate_client::resp::Reply;
 use quorate_migrate::{Cause, Existing, Failure, UserData};
-use quorate_model_redis::backup::slot_of_record;
+use quorate_model_redis::backup::{Definition, slot_of_record};
 use quorate_proto::Record;
 use quorate_proto::ordered::OrderedPiece;
 use quorate_request::{DATABASES_SLOT, SLOTS, Unsplittable};
@@ -44,6 +44,7 @@ enum Read {
     /// Comes first, if the backup has users that are to be restored.
     Users(Bytes),
     Functions(Bytes),
+    Index(Definition),
     Ordered(OrderedPiece, usize),
     Page(Vec<Record>, Bytes),
     End(Box<Report>),
@@ -88,7 +89,7 @@ pub fn restore_all(
             cleared.map_err(|failure| failure.because(Cause::UnknownOutcome))?;
         }
         check_no_ordered_keys(&cluster).await?;
-        restore(&cluster, (file, path), user_data, with_users, settings.rate).await
+        restore(&cluster, (file, path), user_data, with_users, settings).await
     })
 }
 
@@ -144,7 +145,7 @@ async fn restore(
     (file, path): (File, &Path),
     user_data: UserData,
     with_users: bool,
-    rate: Option<u64>,
+    settings: &Settings,
 ) -> Result<Report, Failure> {
     let since_ms = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -168,7 +169,7 @@ async fn restore(
     // Invalidate all sessions, so that a client that retries an old write cannot change the restored data (B2).
     forget_sessions(cluster).await?;
     let written = async {
-        let mut report = load_all(cluster, first, next, rate).await?;
+        let mut report = load_all(cluster, first, next, settings).await?;
         if let Some(wanted) = &report.ordered {
             ordered::finish(cluster, wanted).await?;
         }
@@ -226,6 +227,10 @@ fn read(
                 contents.begin_shard(moment.clone()).expect(verified);
                 continue;
             }
+            Piece::Index(index) => {
+                contents.add_index(&index).expect(verified);
+                Read::Index(index)
+            }
             Piece::Ordered(piece, bytes) => Read::Ordered(piece, bytes),
             Piece::Page(..) if reader.contents().has_import && !user_data.is_of_import => {
                 return Err(Refusal::PipedImport);
@@ -259,15 +264,26 @@ async fn load_all(
     cluster: &Cluster,
     mut read: Read,
     mut next: impl AsyncFnMut() -> Result<Read, Failure>,
-    rate: Option<u64>,
+    settings: &Settings,
 ) -> Result<Report, Failure> {
-    let (mut pace, mut in_flight, mut keys) = (Pace::new("restore", rate), InFlight::default(), 0);
+    let (mut pace, mut in_flight, mut keys) = (Pace::new("restore", settings.rate), InFlight::default(), 0);
     loop {
         let (records, page) = match read {
             Read::Page(records, page) => (records, page),
             Read::Users(_) => unreachable!("the users are taken before the first page"),
             Read::Functions(dump) => {
                 functions::restore(cluster, &dump, Existing::Replace).await?;
+                read = next().await?;
+                continue;
+            }
+            Read::Index(index) => {
+                // This blocks the thread. The indexes precede their keys, which are then indexed as they are loaded.
+                in_flight.wait(0, 0).await?;
+                quorate_migrate::restore_indexes(
+                    &settings.nodes,
+                    Existing::Replace,
+                    [Ok(index)].into_iter(),
+                )?;
                 read = next().await?;
                 continue;
             }

@@ -32,6 +32,7 @@ async fn spool(settings: &Settings, is_whole: bool) -> Result<Snapshot, Failure>
         warn_of_ordered_keys(&cluster).await;
     }
     let (mut file, mut lengths) = (tempfile::tempfile().map_err(failed)?, Vec::new());
+    let mut indexes = Vec::new();
     let mut walk = Walk::new(&cluster, Pace::new("snapshot", None), Timing::OneMoment, 0);
     while let Some(step) = walk.next().await? {
         match step {
@@ -39,7 +40,10 @@ async fn spool(settings: &Settings, is_whole: bool) -> Result<Snapshot, Failure>
                 file.write_all(&page).map_err(failed)?;
                 lengths.push(page.len());
             }
-            Step::Lost => (file, lengths) = (tempfile::tempfile().map_err(failed)?, Vec::new()),
+            Step::Index(index) => indexes.push(index),
+            Step::Lost => {
+                (file, lengths, indexes) = (tempfile::tempfile().map_err(failed)?, Vec::new(), Vec::new())
+            }
             Step::Shard(_) | Step::Final => {}
         }
     }
@@ -54,6 +58,7 @@ async fn spool(settings: &Settings, is_whole: bool) -> Result<Snapshot, Failure>
         pages: Box::new(pages),
         keys: walk.contents.databases,
         functions,
+        indexes,
         user_data: UserData {
             is_of_import: walk.contents.has_import,
         },

@@ -169,6 +169,7 @@ async fn write(
     {
         let written = match step {
             Step::Shard(moment) => writer.shard(to.file(), &moment),
+            Step::Index(index) => writer.index(to.file(), &index),
             Step::Page(records) if records.is_empty() => Ok(()),
             Step::Page(records) => writer.page(to.file(), &records),
             Step::Final => {

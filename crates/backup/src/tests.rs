@@ -1,7 +1,7 @@
 //! Tests that the backup format is stable, and that incomplete or damaged backups are refused.
 
 use bytes::Bytes;
-use quorate_model_redis::backup::decode;
+use quorate_model_redis::backup::{Definition, decode, encode_index};
 use quorate_proto::ordered::{Column, OrderedPiece};
 use quorate_proto::{Content, Moment, Record};
 use quorate_raft::Index;
@@ -16,6 +16,7 @@ use super::ordered::Tally;
 enum Frame {
     Shard(Moment),
     Page(Vec<u8>),
+    Index(Definition),
 }
 
 fn shard(start: u16, end: u16) -> Frame {
@@ -102,6 +103,10 @@ fn finished(mut out: Vec<u8>, mut writer: Writer, frames: &[Frame]) -> Vec<u8> {
                 writer.shard(&mut out, moment).unwrap();
                 contents.begin_shard(moment.clone())
             }
+            Frame::Index(index) => {
+                writer.index(&mut out, index).unwrap();
+                Ok(())
+            }
             Frame::Page(bytes) => {
                 writer.page(&mut out, bytes).unwrap();
                 decode(&bytes.clone().into()).and_then(|records| contents.add(&records))
@@ -128,6 +133,47 @@ fn the_bytes_of_version_1_are_those_of_the_example_in_the_documentation() {
     let page = include_str!("../../../docs/internals/formats-backup.md");
     assert!(page.contains(&format!("```text\n{shown}```")), "\n{shown}");
     assert_eq!(read(&bytes).unwrap().keys, 5);
+}
+
+fn index(name: &'static str, kind: &'static str) -> Definition {
+    Definition {
+        name: name.into(),
+        arguments: vec!["SCHEMA".into(), "t".into(), kind.into()],
+        aliases: vec!["x".into()],
+    }
+}
+
+#[test]
+fn search_indexes_are_valid_and_in_order_before_the_keys_of_the_first_shard() {
+    let bytes = b"\x7f\x01\0\0\0\x01\0\0\0a\x01\0\0\0x\x06\0\0\0SCHEMA\x01\0\0\0t\x03\0\0\0TAG";
+    assert_eq!(encode_index(&index("a", "TAG")), &bytes[..]);
+    for length in 0..bytes.len() {
+        assert!(quorate_model_redis::backup::decode_index(&bytes[..length].to_vec().into()).is_err());
+    }
+    assert!(
+        decode(&bytes.to_vec().into()).is_err(),
+        "an older tool must not pass over it"
+    );
+    let with = |at: usize, indexes: &[Definition]| {
+        let mut frames = sample();
+        frames.splice(at..at, indexes.iter().cloned().map(Frame::Index));
+        read(&file(&frames)).map_err(|refusal| refusal.to_string())
+    };
+    let (a, b) = (index("a", "TAG"), index("b", "TEXT"));
+    assert_eq!(with(1, &[a.clone(), b.clone()]).unwrap().keys, 5);
+    for (at, indexes) in [
+        (0, vec![a.clone()]),
+        (2, vec![a.clone()]),
+        (3, vec![a.clone()]),
+        (1, vec![b, a]),
+    ] {
+        assert!(with(at, &indexes).unwrap_err().contains("out of place"));
+    }
+    assert!(
+        with(1, &[index("a", "NONSENSE")])
+            .unwrap_err()
+            .contains("invalid")
+    );
 }
 
 #[test]

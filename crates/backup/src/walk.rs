@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_client::resp::Reply;
 use quorate_migrate::Failure;
-use quorate_model_redis::backup;
+use quorate_model_redis::backup::{self, Definition};
 use quorate_proto::Moment;
 use quorate_request::{DATABASES_SLOT, SLOTS};
 
@@ -43,6 +43,8 @@ pub(super) enum Timing {
 /// An event of a walk.
 pub(super) enum Step {
     Shard(Moment),
+    /// A search index. The first shard has them before its keys.
+    Index(Definition),
     Page(Bytes),
     /// Everything so far is final.
     Final,
@@ -101,6 +103,12 @@ impl<'a> Walk<'a> {
             }
             // The reply is a page, a simple string after the view's last page, or nil if a view is lost.
             match self.page().await? {
+                Reply::Bulk(page) if backup::is_index(&page) => {
+                    let index = backup::decode_index(&page.into()).map_err(inconsistent)?;
+                    self.contents.add_index(&index).map_err(inconsistent)?;
+                    self.pages += 1;
+                    return Ok(Some(Step::Index(index)));
+                }
                 Reply::Bulk(page) => {
                     let page = Bytes::from(page);
                     let records = backup::decode(&page).map_err(inconsistent)?;

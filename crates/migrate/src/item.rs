@@ -1,5 +1,5 @@
 //! `Item`, the common representation into which all sources of an import, export or restore are read: parts of keys,
-//! commands, function libraries, and things that cannot be migrated.
+//! commands, function libraries, search indexes, and things that cannot be migrated.
 
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_model_redis::commands::dump::Value;
 use serde::{Deserialize, Serialize};
 
+use crate::indexes::Definition;
 use crate::stream::Piece;
 
 /// A part of a collection ends once its [`weight`] reaches this. It is half of the smallest `frame_bytes_max`.
@@ -30,6 +31,8 @@ pub(crate) enum Item {
     Abandoned(Key),
     /// The code of a library of functions.
     Library(Bytes),
+    /// A search index, and its database.
+    Index(u64, Definition),
     Command(Command),
     /// A command that changes nothing.
     Ignored,
@@ -135,9 +138,13 @@ impl LeftOut {
         }
     }
 
-    /// A search index. `which` follows those words.
-    pub(crate) fn index(which: &str) -> Self {
-        Self::other(Reason::Module, format!("search index {which}"))
+    /// A search index of database 0.
+    pub(crate) fn index(name: &[u8], why: &str) -> Self {
+        let name = name.escape_ascii().to_string();
+        Self {
+            database: Some(0),
+            ..Self::other(Reason::Index, format!("search index \"{name:.200}\": {why}"))
+        }
     }
 
     /// A command that is left out. Only its name is shown, because arguments may be passwords.
@@ -167,7 +174,11 @@ impl fmt::Display for LeftOut {
             }
             Subject::Other(text) => f.write_str(text)?,
         }
-        write!(f, " ({})", self.reason.text())
+        match self.reason {
+            // The subject says so.
+            Reason::Index => Ok(()),
+            reason => write!(f, " ({})", reason.text()),
+        }
     }
 }
 
@@ -194,6 +205,7 @@ pub enum Reason {
     SlotImport,
     ForeignFilter,
     Changed,
+    Index,
 }
 
 impl Reason {
@@ -202,6 +214,7 @@ impl Reason {
         match self {
             Reason::Module => "data of a module",
             Reason::Function => "library of functions",
+            Reason::Index => "search index",
             Reason::UnknownType => "unknown type",
             Reason::TooLarge => "too large",
             Reason::Database => "in a database above 15",

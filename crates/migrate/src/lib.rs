@@ -13,6 +13,7 @@
 //! | `stream`, `placeholders` | streams as commands and in RDB encoding; pending entries whose entry was deleted |
 //! | `bloom`, `dialect` | Bloom filters; where the sources' JSON commands differ from Quorate's |
 //! | `libraries` | function libraries |
+//! | `indexes` | the definitions of search indexes |
 //! | `read` | the sources |
 //! | `plan`, `content` | turn an item into writes for Quorate or Redis |
 //! | `import` | sends writes in batches, exactly once and in order, and resumes after a crash; follows a Redis as its replica |
@@ -39,6 +40,7 @@ pub mod etcd;
 mod export;
 mod failure;
 mod import;
+mod indexes;
 mod input;
 mod item;
 mod libraries;
@@ -57,13 +59,14 @@ mod tally;
 mod user_data;
 
 pub use cluster::Nodes;
-pub use compare::{Compare, Compared, Finding, Fingerprint, Mismatch, StreamPart};
+pub use compare::{Compare, Compared, Finding, Fingerprint, IndexFinding, Mismatch, StreamPart};
 pub use export::file::Format;
 pub use export::follow::{Followed, FollowingExport};
 pub use export::{Export, Snapshot};
 pub use failure::{Cause, Failure};
 pub use import::Import;
 pub use import::follow::{Following, Signals, unfinished_import};
+pub use indexes::restore_indexes;
 pub use item::Reason;
 pub use observer::{Observer, Progress};
 pub use pace::Pace;

@@ -1,4 +1,4 @@
-//! Turns an *item* (a key or a part of one, a command, or a function library, as read from a source) into the writes
+//! Turns an *item* (a key or a part of one, a command, a function library or a search index, as read from a source) into the writes
 //! that put it into Quorate or Redis, and interprets their replies. Imports, exports and restores share this.
 //!
 //! A small value is one write. A large collection is built under a temporary name in the same slot, and renamed after
@@ -16,6 +16,7 @@ use quorate_model_redis::commands;
 use serde::{Deserialize, Serialize};
 
 use crate::content::{Content, expire};
+use crate::indexes::{self, Definition};
 use crate::item::{Command, FilePosition, Item, LeftOut, Part, Reason, Subject, has_passed};
 use crate::libraries;
 use crate::tally::{Outcome, Type};
@@ -64,8 +65,20 @@ pub(crate) enum Purpose {
         /// Whether it is acceptable that a library of this name exists already.
         may_exist: bool,
     },
+    /// FT.CREATE.
+    Index {
+        /// Whether it is acceptable that an index of this name exists already.
+        may_exist: bool,
+    },
+    /// An alias of an index, which is not counted.
+    Alias {
+        /// Whether it is acceptable that the alias is in use.
+        may_exist: bool,
+    },
     /// An intermediate write, which is not counted.
     Step,
+    /// The same, but it may fail.
+    Attempt,
 }
 
 /// What a write changes.
@@ -75,7 +88,7 @@ pub(crate) enum Reach {
     OwnKey,
     Key,
     Keys,
-    /// Keys of several databases.
+    /// Keys of several databases, or a search index.
     Databases,
     /// Libraries of functions.
     Libraries,
@@ -104,11 +117,20 @@ impl Write {
             (Purpose::Library { may_exist: true }, Reply::Error(why)) if why.starts_with("ERR Library '") => {
                 Outcome::LibraryKept
             }
+            (Purpose::Index { may_exist: true }, Reply::Error(why)) if why.contains("already exists") => {
+                Outcome::IndexKept
+            }
+            (Purpose::Alias { may_exist: true }, Reply::Error(why)) if why.contains("already exists") => {
+                return Ok(None);
+            }
+            (Purpose::Alias { .. }, Reply::Error(why)) if indexes::is_missing(why) => return Ok(None),
+            (Purpose::Attempt, _) => return Ok(None),
             (_, Reply::Error(why)) => return Err(why),
+            (Purpose::Index { .. }, _) => Outcome::Index,
             (Purpose::Library { .. }, _) => Outcome::Library,
             (Purpose::Key(of), _) => Outcome::Key(of),
             (Purpose::Command(_), _) => Outcome::Commands(1),
-            (Purpose::Step, _) => return Ok(None),
+            (Purpose::Step | Purpose::Alias { .. }, _) => return Ok(None),
         }))
     }
 
@@ -120,6 +142,15 @@ impl Write {
             Purpose::Library { .. } => {
                 let name = libraries::name_of(&self.words[self.words.len() - 1]);
                 LeftOut::other(Reason::Refused, format!("library {name}"))
+            }
+            Purpose::Index { .. } | Purpose::Alias { .. } | Purpose::Attempt => {
+                let what = if self.words[0].starts_with(b"FT.ALIAS") {
+                    "alias"
+                } else {
+                    "search index"
+                };
+                let name = self.words[1].escape_ascii().to_string();
+                LeftOut::other(Reason::Refused, format!("{what} \"{name:.200}\""))
             }
             Purpose::Key(_) | Purpose::Step => LeftOut {
                 reason: Reason::Refused,
@@ -187,6 +218,7 @@ impl Planner {
                 return self.plan(Item::LeftOut(left_out));
             }
             Item::Command(command) => Some(command.database),
+            Item::Index(database, _) => Some(*database),
             Item::LeftOut(left_out) => left_out.database,
             // These belong to no database. `Ignored` and `Replayed` only count commands that need no write.
             Item::Library(_) | Item::Ignored | Item::Replayed(_) => None,
@@ -221,6 +253,15 @@ impl Planner {
                 reach: Reach::Libraries,
                 words: libraries::load(code, self.replaces()),
             }],
+            Item::Index(_, index) => match self.index(database, &index) {
+                Ok(writes) => writes,
+                Err(left_out) => {
+                    return self.plan(Item::LeftOut(LeftOut {
+                        database: from,
+                        ..left_out
+                    }));
+                }
+            },
             Item::Abandoned(key) if is_there => vec![self.drop_parts(database, &key.name)],
             Item::Abandoned(_) => Vec::new(),
             Item::Part(part) => return self.plan_part(database, part),
@@ -322,6 +363,47 @@ impl Planner {
         writes
     }
 
+    /// Why the target can have no search index in this database, if that is so.
+    pub(crate) fn lacks_indexes(&self, database: u64) -> Option<String> {
+        let only = self.sharded.unwrap_or(0);
+        (database != only)
+            .then(|| format!("it would be in database {database}, and only database {only} can have one"))
+    }
+
+    fn index(&self, database: u64, index: &Definition) -> Result<Vec<Write>, LeftOut> {
+        let misplaced = self
+            .lacks_indexes(database)
+            .map(|why| LeftOut::index(&index.name, &why));
+        if let Some(left_out) = misplaced.or_else(|| indexes::refusal(index)) {
+            return Err(left_out);
+        }
+        let (may_exist, replaces) = (self.choices.existing == Some(Existing::Keep), self.replaces());
+        let clear = indexes::clear(&index.name).into_iter().filter(|_| replaces);
+        let aliases = index
+            .aliases
+            .iter()
+            .map(|alias| indexes::alias(alias, &index.name, replaces));
+        let commands = (clear.map(|words| (Purpose::Attempt, words)))
+            .chain([(Purpose::Index { may_exist }, indexes::create(index))])
+            .chain(aliases.map(|words| (Purpose::Alias { may_exist }, words)));
+        Ok(self.on_indexes(database, commands))
+    }
+
+    /// Makes one transaction of commands on search indexes. Its session needs a key, so it also deletes one that never exists.
+    fn on_indexes(&self, database: u64, commands: impl Iterator<Item = (Purpose, Vec<Bytes>)>) -> Vec<Write> {
+        let key = Bytes::from(format!("{UNFINISHED}index"));
+        let slot = self.slot(database, &key);
+        let write = |(purpose, words)| Write {
+            database,
+            slot,
+            purpose,
+            reach: Reach::Databases,
+            words,
+        };
+        let with_key = [(Purpose::Step, vec!["DEL".into(), key])];
+        with_key.into_iter().chain(commands).map(write).collect()
+    }
+
     /// Plans a command. Returns `None` if its keys are in several slots and it cannot be split.
     fn command(&self, database: u64, command: &Command) -> Option<Vec<Write>> {
         let Command { words, keys, .. } = command;
@@ -337,7 +419,9 @@ impl Planner {
             },
             words: words.clone(),
         };
-        if words[0].starts_with(b"FLUSH") {
+        if words[0].starts_with(b"FT.") {
+            return Some(self.on_indexes(database, [(write.purpose, write.words)].into_iter()));
+        } else if words[0].starts_with(b"FLUSH") {
             write.reach = Reach::Flush;
             if self.choices.database.is_some() {
                 write.words[0] = "FLUSHDB".into();

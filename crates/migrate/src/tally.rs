@@ -44,6 +44,8 @@ pub(crate) enum Outcome {
     Commands(u64),
     Library,
     LibraryKept,
+    Index,
+    IndexKept,
     /// The key was there already, and stays as it was.
     Kept,
     Expired,
@@ -62,6 +64,12 @@ pub struct Tally {
     pub libraries: u64,
     /// Function libraries that existed already and were kept.
     pub libraries_kept: u64,
+    /// Search indexes that were created.
+    #[serde(default)]
+    pub indexes: u64,
+    /// Search indexes that existed already and were kept.
+    #[serde(default)]
+    pub indexes_kept: u64,
     /// Users that were created or replaced.
     pub users: u64,
     /// Commands that were run or replayed.
@@ -89,6 +97,8 @@ impl Tally {
             Outcome::Commands(_) => &mut self.commands,
             Outcome::Library => &mut self.libraries,
             Outcome::LibraryKept => &mut self.libraries_kept,
+            Outcome::Index => &mut self.indexes,
+            Outcome::IndexKept => &mut self.indexes_kept,
             Outcome::Kept => &mut self.kept,
             Outcome::Expired => &mut self.expired,
             Outcome::Ignored => &mut self.ignored,

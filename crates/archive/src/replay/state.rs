@@ -1,11 +1,12 @@
 //! The cluster's data as a replay of an archive has rebuilt it for some time. It is read out in the parts of an ordinary
-//! backup: ordered keys, Redis keys, functions and users.
+//! backup: ordered keys, Redis keys, search indexes, functions and users.
 
 use bytes::Bytes;
+use quorate_model_redis::backup::Definition;
 use quorate_ordered_shard::offline;
 use quorate_proto::ordered::{Found, KeyRange, OrderedAnswer, OrderedPiece, OrderedRead};
 use quorate_proto::{Moment, TIMESTAMP_COUNT_BITS};
-use quorate_redis_shard::offline::{functions, pages};
+use quorate_redis_shard::offline::{functions, indexes, pages};
 use quorate_request::{KeySpace, Span};
 use quorate_storage::{ClusterId, ShardId};
 use quorate_store::Descriptor;
@@ -97,6 +98,15 @@ impl State {
     /// If the engine cannot be read.
     pub fn functions(&self) -> Result<Option<Bytes>, Fault> {
         Ok(functions(&self.replay, slot_shards(&self.replay)?[0].shard)?)
+    }
+
+    /// The search indexes.
+    ///
+    /// # Errors
+    ///
+    /// If the engine cannot be read.
+    pub fn indexes(&self) -> Result<Vec<Definition>, Fault> {
+        Ok(indexes(&self.replay, &slot_shards(&self.replay)?)?)
     }
 
     /// The ordered key spaces that have keys. That of etcd always has at least its revision.

@@ -1,5 +1,5 @@
-//! Reads Redis data from a [`Replay`]: shards that were rebuilt by applying their logs outside a cluster. It gives the keys
-//! and functions in the form in which a backup gets them from a leader, and the state of unfinished cross-shard
+//! Reads Redis data from a [`Replay`]: shards that were rebuilt by applying their logs outside a cluster. It gives the keys,
+//! functions and search indexes in the form in which a backup gets them from a leader, and the state of unfinished cross-shard
 //! transactions.
 
 #![allow(
@@ -14,10 +14,11 @@ use quorate_model_redis::backup::Cursor;
 use quorate_model_redis::commands::dump::libraries;
 use quorate_model_redis::request::{Internal, Step, wire};
 use quorate_model_redis::{self as kv, Read, ReadTime, backup};
+use quorate_model_search::{self as search, Definition};
 use quorate_proto::{Answer, BatchId, ForwardBody, Prepare, Token};
 use quorate_storage::ShardId;
 use quorate_store::replay::Replay;
-use quorate_store::{Applied, StoreError};
+use quorate_store::{Applied, Descriptor, StoreError};
 
 use crate::participant::prepared;
 
@@ -59,6 +60,23 @@ pub fn functions(replay: &Replay, shard: ShardId) -> Result<Option<Bytes>, Store
         return Ok((!codes.is_empty()).then_some(dump));
     }
     Err(malformed("libraries of functions").into())
+}
+
+/// The search indexes that all these shards have. They differ only if some of them were flushed alone.
+pub fn indexes(replay: &Replay, shards: &[&Descriptor]) -> Result<Vec<Definition>, StoreError> {
+    let Some((first, others)) = shards.split_first() else {
+        return Ok(Vec::new());
+    };
+    let view = replay.state(first.shard).0;
+    let mut indexes = search::definitions(view, first.space, &first.span.slots())?;
+    for of in others {
+        if indexes.is_empty() {
+            break;
+        }
+        let names = search::names(view, (of.space, &[of.span.slots()]))?;
+        indexes.retain(|index| names.binary_search(&index.name).is_ok());
+    }
+    Ok(indexes)
 }
 
 /// The cross-shard batches that a shard has prepared and not finished.

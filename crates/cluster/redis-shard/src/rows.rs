@@ -145,15 +145,30 @@ pub(crate) fn merge(
     Generations::new(merged.sessions).merge(txn, &mut Generations::new(right.sessions))
 }
 
-/// Where the backup of a shard begins, if it starts at `slot`.
+/// Where a page of a backup begins.
+enum Place {
+    /// At the search index with this number.
+    Index(usize),
+    Keys(backup::Cursor),
+}
+
+/// Where the backup of a shard begins, if it starts at `slot`. All shards have the same search indexes, so only the first one
+/// lists them, before its keys.
 pub(crate) fn backup_place(descriptor: &Descriptor, time: ReadTime, slot: u16) -> PageStart {
     let state = (descriptor.spaces(), time);
-    PageStart::new(
-        time.wall_ms,
-        backup::Cursor::first(slot),
-        move |view, span, from| {
-            let page = backup::page(view, state, &span.slots(), from)?;
-            Ok((page.records, page.next))
-        },
-    )
+    let first = match descriptor.span.has_hash_slots() && slot == 0 {
+        true => Place::Index(0),
+        false => Place::Keys(backup::Cursor::first(slot)),
+    };
+    PageStart::new(time.wall_ms, first, move |view, span, from| {
+        let cursor = match from {
+            Place::Index(nth) => match search::Definition::nth(view, state.0.data, &span.slots(), *nth)? {
+                Some(index) => return Ok((backup::encode_index(&index), Some(Place::Index(nth + 1)))),
+                None => &backup::Cursor::first(slot),
+            },
+            Place::Keys(cursor) => cursor,
+        };
+        let page = backup::page(view, state, &span.slots(), cursor)?;
+        Ok((page.records, page.next.map(Place::Keys)))
+    })
 }

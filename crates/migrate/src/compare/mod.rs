@@ -8,9 +8,11 @@
 //! | --- | --- |
 //! | `side` | scans one side, and sends each key's reads to its server |
 //! | `fingerprint` | reads values of all types page by page |
+//! | `indexes` | compares the definitions of search indexes |
 //! | `pair` | compares only chosen keys, for the cutover of an import |
 
 mod fingerprint;
+mod indexes;
 mod pair;
 mod replies;
 mod side;
@@ -29,6 +31,7 @@ use crate::observer::{Observer, Progress};
 use crate::pace::Pace;
 use crate::remote::Remote;
 pub use fingerprint::{Fingerprint, StreamPart};
+pub use indexes::IndexFinding;
 pub(crate) use pair::Pair;
 use side::{Scan, Side};
 
@@ -103,7 +106,7 @@ pub enum Mismatch {
 pub struct Compared {
     /// The keys that either side has.
     pub keys: u64,
-    /// The keys that differ.
+    /// The keys and search indexes that differ.
     pub different: u64,
     /// The keys that were being written, and never seen equal.
     pub changing: u64,

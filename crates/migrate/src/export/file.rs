@@ -10,6 +10,7 @@ use quorate_model_redis::commands::dump::module::{self, Chunk};
 use tempfile::SpooledTempFile;
 
 use crate::content::{Content, RDB_VERSION, expire};
+use crate::indexes;
 use crate::item::{Item, Key, Part};
 use crate::libraries;
 use crate::read::opcode::{DEADLINE_MS, END, SELECT};
@@ -87,6 +88,12 @@ impl<W: Write> Encoder<W> {
                 self.out.write_all(&record)
             }
             (Item::Library(code), _) => self.command(&libraries::load(code.clone(), true)),
+            (Item::Index(_, index), Format::Commands | Format::Resp) => {
+                self.select(0)?;
+                self.command(&indexes::create(index))?;
+                let mut aliases = index.aliases.iter();
+                aliases.try_for_each(|alias| self.command(&indexes::alias(alias, &index.name, true)))
+            }
             _ => Ok(()),
         }
     }

@@ -21,7 +21,7 @@ use quorate_client::Endpoint;
 
 use crate::cluster::{Cluster, Nodes};
 use crate::failure::Failure;
-use crate::item::{Item, Part};
+use crate::item::{Item, LeftOut, Part};
 use crate::libraries::Libraries;
 use crate::link::field;
 use crate::observer::{Observer, Progress};
@@ -46,7 +46,7 @@ pub struct Export<'a> {
     pub choices: Choices,
     /// The most keys a second.
     pub rate: Option<NonZeroU32>,
-    /// Whether JSON documents and Bloom filters are left out.
+    /// Whether JSON documents, Bloom filters and search indexes are left out.
     pub skips_module_types: bool,
     /// Reads the cluster as it is at one moment.
     pub snapshot: &'a dyn Fn() -> Result<Snapshot, String>,
@@ -55,7 +55,7 @@ pub struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Passes every function library and every key of the users to `take`, for a file of this format or else for a Redis.
+    /// Passes every function library, search index and key of the users to `take`, for a file of this format or else for a Redis.
     fn walk(&self, format: Option<Format>, take: &mut Take<'_>) -> Result<(), Failure> {
         // Commands cannot make a deleted stream entry pending, so streams that are written as commands get placeholder
         // entries.
@@ -88,7 +88,7 @@ impl Export<'_> {
 
     fn read(&self, take: &mut Take<'_>) -> Result<(), Failure> {
         let shape = Cluster::connect(&self.nodes)?.shape;
-        let snapshot = (self.snapshot)().map_err(Failure::new)?;
+        let mut snapshot = (self.snapshot)().map_err(Failure::new)?;
         if self.choices.database.is_none() {
             let mut libraries = Libraries::default();
             if let Some(dump) = &snapshot.functions {
@@ -101,6 +101,10 @@ impl Export<'_> {
             }
         }
         let wanted = |database: &u64| self.choices.database.is_none_or(|only| only == *database);
+        if wanted(&shape.spread) {
+            let mut indexes = std::mem::take(&mut snapshot.indexes).into_iter();
+            indexes.try_for_each(|index| take(Item::Index(shape.spread, index)))?;
+        }
         let counts = (0..).zip(snapshot.keys);
         let counts = counts.filter(|(database, _)| wanted(&shape.shown(*database)));
         let all = Some(counts.map(|(_, keys)| keys).sum());
@@ -130,6 +134,21 @@ impl Export<'_> {
                     Item::Part(part) if part.is_last => tally.count(Outcome::Key(part.value.kind().into())),
                     Item::Stream(part) if part.is_last => tally.count(Outcome::Key(Type::Stream)),
                     Item::Library(_) => tally.count(Outcome::Library),
+                    Item::Index(database, index) => {
+                        let why = match format {
+                            Format::Rdb => Some("an RDB file cannot have it; see --format, or --no-modules"),
+                            _ if self.choices.into.unwrap_or(*database) != 0 => {
+                                Some("only database 0 can have one")
+                            }
+                            _ => None,
+                        };
+                        if let Some(left_out) = why.map(|why| LeftOut::index(&index.name, why)) {
+                            tally.count(Outcome::LeftOut(left_out.reason));
+                            self.observer.left_out(&left_out.to_string());
+                            return Ok(());
+                        }
+                        tally.count(Outcome::Index);
+                    }
                     _ => {}
                 }
                 if let Item::Part(Part { key, .. }) | Item::Stream(Part { key, .. }) = &mut item {
@@ -194,6 +213,8 @@ impl Export<'_> {
         };
         self.walk(None, &mut |item| {
             let plan = planner.plan(item);
+            plan.left_out
+                .inspect(|left_out| self.observer.left_out(&left_out.to_string()));
             plan.outcome
                 .into_iter()
                 .for_each(|outcome| pipeline.tally.count(outcome));

@@ -1,4 +1,4 @@
-//! Tells the operator which keys of an export only a server with modules can take, or leaves them out.
+//! Tells the operator which keys and search indexes of an export only a server with modules can take, or leaves them out.
 
 use quorate_model_redis::commands::dump::Value;
 
@@ -8,7 +8,7 @@ use crate::observer::Observer;
 /// RedisJSON 8.8 refuses a whole RDB file if a document is nested more deeply.
 const LEVELS_MAX: usize = 127;
 
-pub(super) const ADVICE: &str = "--no-modules leaves out documents and Bloom filters";
+pub(super) const ADVICE: &str = "--no-modules leaves out documents, Bloom filters and search indexes";
 
 pub(super) struct ModuleTypes<'a> {
     is_skipping: bool,
@@ -32,6 +32,14 @@ impl<'a> ModuleTypes<'a> {
 
     /// Whether an item is to be exported.
     pub(super) fn admits(&mut self, item: &Item) -> bool {
+        if let Item::Index(_, index) = item
+            && self.is_skipping
+        {
+            let name = index.name.escape_ascii();
+            self.observer
+                .note(&format!("note: the search index \"{name}\" is left out"));
+            return false;
+        }
         let Item::Part(part) = item else { return true };
         match &part.value {
             Value::Json(text) if self.is_for_rdb && !self.is_skipping && levels(text) > LEVELS_MAX => {

@@ -9,6 +9,7 @@ use quorate_model_redis::commands::dump::Value;
 
 use crate::cluster::Shape;
 use crate::failure::Failure;
+use crate::indexes::Definition;
 use crate::item::{Item, Key, Part};
 use crate::read::Records;
 use crate::restore::Page;
@@ -25,6 +26,8 @@ pub struct Snapshot {
     pub keys: [u64; DATABASES as usize],
     /// The libraries of functions in the format of FUNCTION DUMP, if there are any.
     pub functions: Option<Bytes>,
+    /// The search indexes.
+    pub indexes: Vec<Definition>,
     /// Tells the users' keys from those in which imports and exports keep their own state.
     pub user_data: UserData,
 }

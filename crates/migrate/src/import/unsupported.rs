@@ -11,7 +11,7 @@ use crate::link::LinkError;
 use crate::read::masters::masters;
 
 /// What replicas and imports send. Applications do not.
-const OF_COPIES: [&str; 4] = ["PSYNC", "SYNC", "REPLCONF", "FT._LIST"];
+const OF_COPIES: [&str; 3] = ["PSYNC", "SYNC", "REPLCONF"];
 
 impl Import {
     /// The calls of each such command since the source's masters were started. Empty unless the source is a running Redis.

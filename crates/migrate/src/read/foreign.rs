@@ -1,15 +1,17 @@
 //! Skips RDB values of types that Quorate lacks. RDB does not store a value's length, so skipping one means parsing it.
 
-use bytes::Bytes;
 use quorate_model_redis::commands::dump::{Input, Reader};
 
 use super::opcode::KEY_META;
-use crate::item::{LeftOut, Reason};
+use crate::indexes::saved::{self, Saved};
+use crate::item::{Item, LeftOut, Reason, weight};
 
 /// The array type of Redis 8.8.
 const ARRAY: u8 = 28;
-/// The type under which RediSearch saves its indexes: their number, and each one beginning with its name.
+/// The type under which RediSearch saves the definitions of its indexes.
 const SEARCH_INDEXES: &str = "ft_index0";
+/// The most memory for that record. The indexes beyond it are left out.
+const SEARCH_BYTES_MAX: usize = 64 << 20;
 
 /// Why a value of this encoding is left out.
 pub(super) fn reason(encoding: u8) -> Reason {
@@ -35,26 +37,31 @@ pub(super) fn skip(reader: &mut Reader<impl Input>) -> Option<()> {
     })
 }
 
-/// Skips what a module has saved beside its keys, and describes it. The inner value is `None` if the record holds
-/// nothing: some modules always save one, with a count of zero.
-pub(super) fn module(reader: &mut Reader<impl Input>) -> Option<Option<LeftOut>> {
-    let name = type_name(reader.number()?);
+/// Reads what a module has saved beside its keys. There is no item if the record holds nothing: some modules always save one,
+/// with a count of zero.
+pub(super) fn module(reader: &mut Reader<impl Input>) -> Option<Vec<Item>> {
+    let id = reader.number()?;
+    let name = type_name(id);
     // A tagged number says whether the record was saved before or after the keys.
     numbers(reader, 2)?;
-    let data = tagged(reader)?;
-    Some(match (data.number, data.string) {
-        (None, None) if !data.has_float => None,
-        (Some(count), Some(first)) if name == SEARCH_INDEXES => {
-            let first = String::from_utf8_lossy(first.strip_suffix(b"\0").unwrap_or(&first)).into_owned();
-            Some(LeftOut::index(&match count {
-                1 => format!("{first:?}"),
-                _ => format!("{first:?} and {} more, which FT._LIST names", count - 1),
-            }))
+    let (mut values, mut bytes, mut is_empty) = (Vec::new(), 0, true);
+    tagged(reader, |value| {
+        is_empty &= value == Saved::Number(0);
+        bytes += match &value {
+            Saved::String(string) => weight(2, string.len()),
+            _ => weight(1, 0),
+        };
+        if name == SEARCH_INDEXES && bytes <= SEARCH_BYTES_MAX {
+            values.push(value);
         }
-        _ => Some(LeftOut::other(
+    })?;
+    Some(match &name[..] {
+        _ if is_empty => Vec::new(),
+        SEARCH_INDEXES => saved::decode(&values, id & 1023),
+        _ => vec![Item::LeftOut(LeftOut::other(
             Reason::Module,
             format!("a record of the type {name}"),
-        )),
+        ))],
     })
 }
 
@@ -68,41 +75,24 @@ fn type_name(id: u64) -> String {
 /// Skips the data that follows [`KEY_META`].
 pub(super) fn key_meta(reader: &mut Reader<impl Input>) -> Option<()> {
     each(reader, |reader| {
-        reader.from.pass(4).and_then(|()| tagged(reader)).map(drop)
+        reader.from.pass(4).and_then(|()| tagged(reader, drop))
     })
 }
 
-/// What is remembered of a module's data.
-#[derive(Default)]
-struct Skipped {
-    /// The first number other than zero.
-    number: Option<u64>,
-    /// The first string.
-    string: Option<Bytes>,
-    has_float: bool,
-}
-
-/// Skips numbers and strings, each preceded by a tag, up to the tag 0.
-fn tagged(reader: &mut Reader<impl Input>) -> Option<Skipped> {
-    let mut data = Skipped::default();
+/// Passes numbers and strings to `take`. Each is preceded by a tag, and the tag 0 ends them.
+fn tagged(reader: &mut Reader<impl Input>, mut take: impl FnMut(Saved)) -> Option<()> {
     loop {
-        match reader.number()? {
-            0 => return Some(data),
-            1 | 2 => {
-                data.number = data
-                    .number
-                    .or(Some(reader.number()?).filter(|number| *number != 0))
-            }
-            tag @ (3 | 4) => {
-                reader.from.pass(if tag == 3 { 4 } else { 8 })?;
-                data.has_float = true;
-            }
+        take(match reader.number()? {
+            0 => return Some(()),
+            1 | 2 => Saved::Number(reader.number()?),
+            3 => Saved::Float(f32::from_bits(reader.from.little(4)? as u32).into()),
+            4 => Saved::Float(f64::from_bits(reader.from.little(8)?)),
             5 => {
                 reader.renew();
-                data.string.get_or_insert(reader.string()?);
+                Saved::String(reader.string()?)
             }
             _ => return None,
-        }
+        });
     }
 }
 

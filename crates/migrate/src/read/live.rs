@@ -3,7 +3,7 @@
 //!
 //! DUMP gives a key as it is at one moment, however large. Its reply is read part by part as it comes.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use quorate_client::Endpoint;
@@ -11,13 +11,13 @@ use quorate_client::resp::Reply;
 use quorate_model_redis::commands::dump::Input as _;
 use serde::{Deserialize, Serialize};
 
-use super::foreign;
 use super::masters::{Master, masters};
 use super::parts::{Parts, ReadOptions};
+use super::{foreign, live_indexes};
 use crate::failure::Failure;
 use crate::item::{Item, Key, LeftOut, Reason, now_ms};
 use crate::libraries::Libraries;
-use crate::link::{Head, LinkError, databases, field, text_of};
+use crate::link::{Head, LinkError, databases, field};
 use crate::observer::{Observer, Progress};
 use crate::placeholders::Placeholders;
 use crate::redis::{Server, WriteCount};
@@ -40,7 +40,7 @@ pub(crate) struct Position {
     keys: VecDeque<Vec<u8>>,
     /// The libraries of functions that are left, once all keys are read.
     functions: VecDeque<String>,
-    /// The search indexes that are still to be reported, once the libraries are read. Release 0.1.5 does not store them.
+    /// The search indexes that are left, once the libraries are read. Release 0.1.5 does not store them.
     #[serde(default)]
     indexes: VecDeque<String>,
     keys_read: u64,
@@ -56,6 +56,8 @@ pub(crate) struct Live {
     keys_expected: u64,
     server: Server,
     libraries: Libraries,
+    /// By the labels in `position`.
+    indexes: BTreeMap<String, Item>,
     placeholders: Placeholders,
     /// Whether the server has PEXPIRETIME. Before version 7, Redis has only PTTL.
     tells_deadlines: bool,
@@ -84,13 +86,15 @@ impl Live {
     ) -> Result<Self, Failure> {
         let (mut left, mut keys_expected) = (VecDeque::new(), 0);
         let (mut functions, mut libraries) = (BTreeSet::new(), Libraries::default());
-        let (mut writes, mut indexes) = (Vec::new(), BTreeSet::new());
+        // Redis indexes only database 0, and each master of a cluster has all indexes. They are read before the writes are
+        // counted, since that may make the server save.
+        let indexes = match only {
+            None | Some(0) => BTreeMap::from_iter(live_indexes::read(&endpoint, &*observer)?),
+            Some(_) => BTreeMap::new(),
+        };
+        let mut writes = Vec::new();
         let masters = masters(&endpoint, |master, server| {
             writes.push(WriteCount::of(server));
-            // Redis indexes only database 0.
-            if only.is_none_or(|only| only == 0) {
-                indexes.extend(search_indexes(server)?);
-            }
             left.extend(
                 server
                     .databases(only)?
@@ -130,13 +134,14 @@ impl Live {
                 cursor: Some("0".to_owned()),
                 keys: VecDeque::new(),
                 functions: functions.into_iter().collect(),
-                indexes: indexes.into_iter().collect(),
+                indexes: indexes.keys().cloned().collect(),
                 keys_read: 0,
                 writes,
             },
             keys_expected,
             server,
             libraries,
+            indexes,
             placeholders: Placeholders::default(),
             tells_deadlines: !matches!(probe, Reply::Error(why) if is_unknown(&why)),
             sizes: VecDeque::new(),
@@ -345,7 +350,17 @@ impl Live {
         }
         if let Some(which) = self.position.indexes.front() {
             self.is_first_done = true;
-            return Ok(Some(Item::LeftOut(LeftOut::index(which))));
+            let gone = || {
+                LeftOut::other(
+                    Reason::Index,
+                    format!("search index {which}, which has changed since the start"),
+                )
+            };
+            return Ok(Some(
+                self.indexes
+                    .remove(which)
+                    .unwrap_or_else(|| Item::LeftOut(gone())),
+            ));
         }
         if std::mem::replace(&mut self.is_finished, true) {
             return Ok(None);
@@ -372,21 +387,4 @@ impl Live {
         let left_out = LeftOut::other(Reason::Changed, format!("changes at {}", changed.join(", ")));
         Ok((!changed.is_empty()).then_some(Item::LeftOut(left_out)))
     }
-}
-
-/// Describes each search index of a server. An index is no key, so SCAN does not show it.
-fn search_indexes(server: &mut Server) -> Result<Vec<String>, LinkError> {
-    let is_search = |(name, value): &(String, String)| name == "module" && value.starts_with("name=search,");
-    if !server.info.iter().any(is_search) {
-        return Ok(Vec::new());
-    }
-    if let Reply::Array(names) = server.link.ask(&[b"FT._LIST"])? {
-        return Ok(names.iter().map(|name| format!("{:?}", text_of(name))).collect());
-    }
-    // A user who may not list them still learns how many there are.
-    let info = server.link.info("INFO modules")?;
-    let count: u16 = field(&info, "search_number_of_indexes").parse().unwrap_or(0);
-    Ok((1..=count)
-        .map(|number| format!("number {number} of FT._LIST"))
-        .collect())
 }

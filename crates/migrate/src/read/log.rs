@@ -16,6 +16,7 @@ use super::parts::ReadOptions;
 use super::scratch::Scratch;
 use crate::dialect::depends_on_dialect;
 use crate::failure::Failure;
+use crate::indexes::replicated::{Indexes, public_form};
 use crate::item::{Item, LeftOut, Reason, Subject, now_ms};
 use crate::libraries::Libraries;
 use crate::observer::{Observer, Progress};
@@ -34,6 +35,7 @@ pub(crate) struct Log {
     scratch: Option<Scratch>,
     commands: u64,
     libraries: Libraries,
+    indexes: Indexes,
     /// Whether something was left out of a database that is not imported, and so was not reported.
     has_unnamed: bool,
     /// Whether a command was replayed whose result depends on the dialect of JSON.
@@ -94,6 +96,7 @@ impl Log {
             scratch: None,
             commands: 0,
             libraries: Libraries::default(),
+            indexes: Indexes::default(),
             has_unnamed: false,
             has_json_paths: false,
             keys: None,
@@ -106,6 +109,9 @@ impl Log {
         self.position = self.here;
         self.here.items += 1;
         if let Some(keys) = &mut self.keys {
+            if let Some((_, index)) = self.indexes.0.pop_first() {
+                return Ok(Some(Item::Index(0, index)));
+            }
             return match self.libraries.0.pop_first() {
                 Some((_, code)) => Ok(Some(Item::Library(code))),
                 None => keys.next(),
@@ -166,7 +172,18 @@ impl Log {
                 let is_unknown = self.libraries.replay(&command.words).is_none();
                 is_unknown.then(|| LeftOut::other(Reason::Function, format!("{}: FUNCTION", command.place)))
             }
+            Item::Index(_, index) => {
+                self.indexes.insert(index);
+                None
+            }
+            Item::Command(command) if let Some(words) = public_form(&command.words) => {
+                self.indexes.replay(&words);
+                None
+            }
             Item::Command(command) => {
+                if command.words[0] == "FLUSHALL" || command.words[0] == "FLUSHDB" && command.database == 0 {
+                    self.indexes.0.clear();
+                }
                 // The command may move an incomplete key into the imported database.
                 let doubt = (self.has_unnamed && command.crosses_databases()).then(|| {
                     let text = format!("{}: what is missing in another database before it", command.place);

@@ -6,7 +6,7 @@
 //! | `rdb`, `opcode`, `foreign` | an RDB file; skips the types that Quorate lacks |
 //! | `commands`, `expired` | commands as lines or RESP; detects those that modify an expired key |
 //! | `log`, `manifest`, `scratch`, `scripts` | an append-only file; its directory; its keys while it is replayed; its scripts |
-//! | `live`, `masters` | a running Redis; which servers have its keys |
+//! | `live`, `live_indexes`, `masters` | a running Redis; its search indexes; which servers have its keys |
 //! | `replication` | what a master sends to a replica |
 //! | `records` | the records of a backup |
 //! | `parts`, `stream`, `templates`, `payload` | a value in Redis's form, part by part; the same in a RESTORE |
@@ -16,6 +16,7 @@ mod expired;
 mod file;
 mod foreign;
 mod live;
+mod live_indexes;
 mod log;
 mod manifest;
 pub(crate) mod masters;

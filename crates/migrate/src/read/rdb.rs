@@ -35,6 +35,8 @@ pub(super) struct Rdb {
     begun: u64,
     value: Option<Parts>,
     templates: Templates,
+    /// The further items of a module's record.
+    ready: std::vec::IntoIter<Item>,
     /// The database that is selected where a replication stream continues after this snapshot.
     pub(super) stream_database: u64,
 }
@@ -67,6 +69,7 @@ impl Rdb {
                 begun: 0,
                 value: None,
                 templates: Templates::default(),
+                ready: Default::default(),
                 stream_database: 0,
             }),
         })
@@ -100,6 +103,9 @@ impl Rdb {
     }
 
     fn record(&mut self, reader: &mut Reader<Input<impl Read>>, options: ReadOptions) -> Option<Record> {
+        if let Some(item) = self.ready.next() {
+            return Some(Record::Item(item));
+        }
         if let Some(mut parts) = self.value.take() {
             let item = parts.next(reader, options)?;
             self.value = Some(parts).filter(|parts| !parts.is_done());
@@ -141,9 +147,9 @@ impl Rdb {
                 return Some(Record::Item(Item::Library(reader.string()?)));
             }
             MODULE_AUX => {
+                self.ready = foreign::module(reader)?.into_iter();
                 // An empty record is still an item, because saved positions count items.
-                let item = foreign::module(reader)?.map_or(Item::Replayed(0), Item::LeftOut);
-                return Some(Record::Item(item));
+                return Some(Record::Item(self.ready.next().unwrap_or(Item::Replayed(0))));
             }
             KEY_META if !self.is_valkey => return foreign::key_meta(reader).and(left_out(Reason::Module)),
             encoding => return self.key(reader, encoding),

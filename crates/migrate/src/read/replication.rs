@@ -164,6 +164,7 @@ fn bytes_of(item: &Item) -> usize {
         Item::Stream(part) => one(&part.key.name) + part.value.iter().map(Piece::bytes).sum::<usize>(),
         Item::Command(command) => command.words.iter().map(one).sum(),
         Item::Library(code) => one(code),
+        Item::Index(_, index) => index.arguments.iter().chain(&index.aliases).map(one).sum(),
         Item::Abandoned(_) | Item::Ignored | Item::Replayed(_) | Item::LeftOut(_) => 0,
     };
     size_of::<Item>() + held

@@ -74,7 +74,9 @@ impl Scratch {
                 }
                 Ok(Some(left_out))
             }
-            Item::Abandoned(_) | Item::Library(_) | Item::Ignored | Item::Replayed(_) => Ok(None),
+            Item::Abandoned(_) | Item::Library(_) | Item::Index(..) | Item::Ignored | Item::Replayed(_) => {
+                Ok(None)
+            }
         }
     }
 

@@ -126,7 +126,7 @@ fn search_indexes_are_named_and_empty_records_of_modules_are_no_loss() {
     assert_eq!(of(b"\x02\0"), ["Replayed(0)"]);
     assert_eq!(
         of(b"\x02\x01\x05\x07people\0\x05\x05name\0"),
-        [r#"search index "people" (data of a module)"#]
+        [r#"search index "people": its definition of version 23 cannot be read"#]
     );
 }
 

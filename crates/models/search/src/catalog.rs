@@ -63,6 +63,33 @@ pub struct Definition {
     pub aliases: Vec<Bytes>,
 }
 
+impl Definition {
+    /// Parses the arguments as FT.CREATE does, but for their JSON paths.
+    ///
+    /// # Errors
+    ///
+    /// If FT.CREATE would refuse them.
+    pub fn check(&self) -> Result<(), Refusal> {
+        Schema::parse(&self.arguments).map(drop)
+    }
+
+    /// One of a shard's [`definitions`], for callers that must not hold them all. `None` after the last.
+    ///
+    /// # Errors
+    ///
+    /// If the storage engine fails or holds corrupt data.
+    pub fn nth(
+        view: &dyn View,
+        space: Space,
+        slots: &Range<u16>,
+        nth: usize,
+    ) -> Result<Option<Self>, EngineError> {
+        let rows = CatalogRows::new(space, slots);
+        let index = rows.catalog(view)?.0.into_iter().nth(nth);
+        index.map(|index| rows.definition_of(view, index)).transpose()
+    }
+}
+
 /// The part of an index that one shard holds.
 #[derive(Clone, PartialEq, Debug)]
 pub struct IndexStatus {
@@ -127,6 +154,14 @@ impl CatalogRows {
                 .get(&self.definition(index))?
                 .ok_or_else(|| malformed("search index without a definition"))?,
         )
+    }
+
+    fn definition_of(self, view: &dyn View, index: Listed) -> Result<Definition, EngineError> {
+        Ok(Definition {
+            arguments: self.arguments(view, index.id)?,
+            name: index.name,
+            aliases: index.aliases,
+        })
     }
 
     /// Replaces the catalog `old`, and has the indexes removed that are no longer in it.
@@ -232,13 +267,7 @@ pub fn definitions(
     slots: &Range<u16>,
 ) -> Result<Vec<Definition>, EngineError> {
     let rows = CatalogRows::new(space, slots);
-    let define = |index: Listed| {
-        Ok(Definition {
-            arguments: rows.arguments(view, index.id)?,
-            name: index.name,
-            aliases: index.aliases,
-        })
-    };
+    let define = |index| rows.definition_of(view, index);
     rows.catalog(view)?.0.into_iter().map(define).collect()
 }
 

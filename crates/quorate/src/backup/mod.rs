@@ -19,7 +19,7 @@ use quorate_server::config::ByteSize;
 use crate::archive::{Checks, S3Args, Source};
 use crate::cli::Failure;
 use crate::kv::{Target, is_single};
-use crate::migrate::{Existing, INCOMPLETE, nodes};
+use crate::migrate::{Existing, INCOMPLETE, nodes, report};
 
 /// `backup FILE`
 #[derive(Args, Debug)]
@@ -89,13 +89,16 @@ pub struct RestoreArgs {
     #[arg(long, requires = "at")]
     ignore_clocks: bool,
     /// First delete all keys of the ordered key spaces, or of the one that --key-space or --etcd-key-space names
-    #[arg(long, conflicts_with_all = ["database", "into", "patterns", "existing", "dry_run", "users", "functions"])]
+    #[arg(long, conflicts_with_all = ["database", "into", "patterns", "existing", "dry_run", "users", "functions", "indexes"])]
     replace_ordered: bool,
     #[command(flatten)]
     selection: partial::Selection,
     /// Restore the backup's libraries of functions, and no keys
     #[arg(long, help_heading = partial::HEADING, conflicts_with_all = ["database", "into", "patterns", "dry_run", "users"])]
     functions: bool,
+    /// Restore the backup's search indexes, and no keys. They are filled from the keys that the cluster has
+    #[arg(long, help_heading = partial::HEADING, conflicts_with_all = ["database", "into", "patterns", "dry_run", "users", "functions"])]
+    indexes: bool,
     /// Restore the users of the backup, and no keys
     #[arg(long, help_heading = partial::HEADING, conflicts_with_all = ["database", "into", "patterns", "dry_run"])]
     users: bool,
@@ -111,7 +114,7 @@ pub struct RestoreArgs {
 impl RestoreArgs {
     /// Whether everything is restored, which needs an empty cluster.
     fn is_whole(&self) -> bool {
-        !(self.users || self.functions || self.selection.is_given())
+        !(self.users || self.functions || self.indexes || self.selection.is_given())
     }
 
     fn wants_users(&self) -> bool {
@@ -228,6 +231,9 @@ pub fn restore(args: RestoreArgs) -> Result<(), Failure> {
         } else {
             println!("restored the libraries of functions");
         }
+    } else if args.indexes {
+        let tally = quorate_backup::restore_indexes(&settings, backup, existing)?;
+        println!("{}", report(&tally, "restored", begun.elapsed(), json));
     } else if args.selection.is_given() {
         partial::restore(&settings, backup, &args.selection, args.replace_ordered, json)?;
     } else {

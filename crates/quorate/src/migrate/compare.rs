@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use quorate_client::Endpoint;
 use quorate_migrate::etcd::Sides;
-use quorate_migrate::{Cause, Compare, Compared, Finding, Fingerprint, Mismatch, StreamPart};
+use quorate_migrate::{Cause, Compare, Compared, Finding, Fingerprint, IndexFinding, Mismatch, StreamPart};
 use quorate_model_redis::DATABASES;
 use serde_json::json;
 
@@ -119,7 +119,27 @@ fn with_redis(args: &CompareArgs, screen: &Screen) -> Result<Comparison, Failure
             describe(finding, &compare.other.addr)
         });
     });
-    Ok(compared)
+    Ok(compared.and_then(|mut counts| {
+        for finding in compare.indexes()? {
+            screen.clear();
+            print(line_of_index(&finding, &compare.other.addr, args.json));
+            counts.different += 1;
+        }
+        Ok(counts)
+    }))
+}
+
+fn line_of_index(finding: &IndexFinding, addr: &str, as_json: bool) -> String {
+    let name = finding.name.escape_ascii().to_string();
+    let what = match &finding.sides {
+        [cluster, other] if as_json => {
+            return json!({"index": name, "difference": finding.mismatch, "cluster": cluster, "other": other}).to_string();
+        }
+        [Some(ours), Some(theirs)] => format!("`{ours}` in the cluster, `{theirs}` in {addr}"),
+        [Some(_), None] => "only in the cluster".to_owned(),
+        [None, _] => format!("only in {addr}"),
+    };
+    format!("search index \"{name}\": {what}")
 }
 
 fn with_etcd(args: &CompareArgs, members: Vec<Endpoint>, screen: &Screen) -> Result<Comparison, Failure> {

@@ -14,7 +14,7 @@ use quorate_model_redis::DATABASES;
 use quorate_server::config::LogFormat;
 
 use super::redis::RedisArgs;
-use super::{Existing, Screen, nodes, report};
+use super::{Existing, Screen, nodes, report, verdict};
 use crate::cli::Failure;
 use crate::kv::Target;
 use crate::serve::{init_logs, watch_signals};
@@ -43,7 +43,7 @@ pub struct ExportArgs {
     /// Has no effect. Up to release 0.1.5, an export was of one moment only with it
     #[arg(long, hide = true)]
     snapshot: bool,
-    /// Leave out JSON documents and Bloom filters, which a server takes only with its modules
+    /// Leave out JSON documents, Bloom filters and search indexes, which a server takes only with its modules
     #[arg(long)]
     no_modules: bool,
     /// The most keys a second [default: no limit]
@@ -137,13 +137,14 @@ pub fn run(args: &ExportArgs) -> Result<(), Failure> {
         None => export.to_file(Path::new(&args.destination), format_of(args)?),
     };
     screen.clear();
-    let report = report(&ended?, "exported", begun.elapsed(), args.json);
+    let tally = ended?;
+    let report = report(&tally, "exported", begun.elapsed(), args.json);
     if args.destination == "-" {
         eprintln!("{report}");
     } else {
         println!("{report}");
     }
-    Ok(())
+    verdict(&tally)
 }
 
 /// `--follow` and `--detach`

@@ -31,6 +31,11 @@ pub(crate) fn report(tally: &Tally, verb: &str, time: Duration, as_json: bool) -
         tally.libraries_kept,
         "library that was there already, and is kept",
     );
+    line(tally.indexes, "search index");
+    line(
+        tally.indexes_kept,
+        "search index that was there already, and is kept",
+    );
     line(tally.users, "user");
     line(tally.expired, "expired");
     line(tally.ignored, "ignored: command that changes nothing");

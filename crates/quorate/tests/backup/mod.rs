@@ -1,12 +1,13 @@
 //! Backup and restore on real processes. This file has the basic cases and the shared helpers.
 //!
-//! Other modules cover restores of a part (`partial`, `key_space`), special data (`ordered`, `users`,
+//! Other modules cover restores of a part (`partial`, `key_space`), special data (`ordered`, `users`, `indexes`,
 //! `limits`), changing shards (`merges`, `apart`), and the continuous archive (`following`, `at_a_time`,
 //! `right_or_refused`).
 
 mod apart;
 mod at_a_time;
 pub(crate) mod following;
+mod indexes;
 mod key_space;
 mod limits;
 mod merges;

@@ -4,6 +4,7 @@ mod compare;
 mod failovers;
 mod fields;
 mod functions;
+mod indexes;
 mod interrupted;
 mod keys;
 mod logs;

@@ -93,7 +93,7 @@ pub(super) fn master(more: &[&str]) -> Redis {
 
 /// A server that answers a request for a snapshot with these bytes, and hangs up unless they end with a PING.
 /// It never continues a stream.
-fn mock_master(stream: &[&[u8]]) -> String {
+pub(super) fn mock_master(stream: &[&[u8]]) -> String {
     let (listener, stream) = (TcpListener::bind("127.0.0.1:0").unwrap(), stream.concat());
     let url = format!("redis://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {

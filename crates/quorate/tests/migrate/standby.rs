@@ -16,6 +16,7 @@ use super::logs::text;
 use super::redis::{PASSWORD, Redis};
 use super::{command, module_types, run};
 use crate::support::http::http;
+use crate::support::indexes::{found, names, searching};
 use crate::support::{Cluster, ask, bulk, free_ports, ok, page, quorate, until};
 
 /// A running export. It is killed when it is dropped.
@@ -700,4 +701,45 @@ fn a_standby_in_cluster_mode_gets_no_database_that_its_clients_cannot_select() {
     assert!(export.wait_exit(1).contains("database 3 has keys"));
     let said = Export::spawn(&source, &url(&target), "--follow --copy-again").wait_exit(1);
     assert!(said.contains("database 3 has keys"), "{said}");
+}
+
+#[test]
+fn search_indexes_change_with_the_keys_of_their_moment() {
+    let (source, target) = (Cluster::alone(), Cluster::alone());
+    let (ours, theirs) = (&mut searching(&source), &mut searching(&target));
+    write(
+        ours,
+        "HSET u:1 t red n 1; FT.CREATE a SCHEMA t TAG; FT.CREATE b SCHEMA t TAG; FT.ALIASADD x a",
+    );
+    let mut export = Export::start(&source, &target, "--follow");
+    for (step, (commands, expected, query, count)) in [
+        ("PING", "a b", "x @t:{red}", Some(1)),
+        (
+            "FT.ALTER b SCHEMA ADD n NUMERIC; FT.ALIASUPDATE x b",
+            "a b",
+            "x @n:[1,1]",
+            Some(1),
+        ),
+        ("FT.ALIASDEL x; FT.DROPINDEX a", "b", "x *", None),
+        ("MSET a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1", "b", "b *", Some(1)),
+        (
+            "MULTI; FLUSHALL; FT.CREATE b SCHEMA t TAG n NUMERIC; HSET u:2 t blue; EXEC",
+            "b",
+            "b @t:{blue}",
+            Some(1),
+        ),
+        ("FLUSHALL", "", "b *", None),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        write(ours, &format!("{commands}; SET step {step}"));
+        export.wait_for(commands, |_| ask(theirs, "GET step") == bulk(&step.to_string()));
+        assert_eq!(
+            (&names(theirs)[..], found(theirs, query)),
+            (expected, count),
+            "{commands}"
+        );
+    }
+    export.stop();
 }

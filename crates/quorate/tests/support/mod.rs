@@ -6,6 +6,7 @@ pub mod bulk;
 pub mod control;
 pub mod host;
 pub mod http;
+pub mod indexes;
 pub mod proxy;
 pub mod record;
 pub mod tokens;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model_redis::{Space, expiry_range, slot_ranges};
+use quorate_model_redis::{Space, expiry_range, index_range, slot_ranges};
 use quorate_storage::engine::{EngineError, WriteBatch};
 use quorate_store::SLOTS;
 use quorate_store::replay::Replay;
@@ -36,7 +36,7 @@ impl Flushed {
         self.used.extend(self.unseen..unseen);
         for space in self.used.difference(&used).copied().map(Space) {
             self.ranges.extend(slot_ranges(space, 0, SLOTS));
-            self.ranges.push(expiry_range(space));
+            self.ranges.extend([expiry_range(space), index_range(space)]);
         }
         (self.used, self.unseen) = (used, unseen);
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_model_redis::DATABASES;
-use quorate_model_redis::backup::KeyPrefix;
+use quorate_model_redis::backup::{Definition, KeyPrefix};
 use quorate_redis_shard::offline;
 use quorate_request::KeySpace;
 use quorate_storage::engine::Snapshot;
@@ -31,6 +31,8 @@ pub struct Moment {
     pub changed: Option<BTreeSet<Bytes>>,
     /// The payload of FUNCTION DUMP, if there is any library.
     pub functions: Option<Bytes>,
+    /// The search indexes.
+    pub indexes: Vec<Definition>,
     /// The ordered key spaces that exist.
     pub key_spaces: Vec<KeySpace>,
 }
@@ -54,6 +56,7 @@ impl Moment {
     ) -> Result<Self, Fault> {
         let view = replay.engine().snapshot();
         let mut shards = slot_shards(replay)?;
+        let indexes = offline::indexes(replay, &shards)?;
         let sharded = shards.iter().map(|of| Segment {
             slots: of.span.slots(),
             prefix: KeyPrefix::sharded(of.space),
@@ -98,6 +101,7 @@ impl Moment {
             databases,
             changed,
             functions: offline::functions(replay, first.shard)?,
+            indexes,
             key_spaces: KeySpace::ALL.into_iter().filter(exists).collect(),
         })
     }

@@ -10,10 +10,12 @@
 //! | `keys` | decides whether a key is renamed, changed in place, or written whole |
 //! | `whole` | writes a whole key |
 //! | `string`, `list`, `members`, `stream`, `bloom` | change a value of each type in place |
+//! | `indexes` | drops and creates search indexes |
 //! | `rows` | finds the rows that differ |
 //! | `transaction` | collects the commands |
 
 mod bloom;
+mod indexes;
 mod keys;
 mod list;
 mod members;
@@ -38,6 +40,7 @@ use crate::bookkeeping::{EXPORT_MARKER, is_bookkeeping};
 use crate::cluster::Shape;
 use crate::failure::Failure;
 use crate::import::follow::CHECKPOINT;
+pub(super) use indexes::IndexChanges;
 use keys::KeyWriter;
 use transaction::text;
 pub(super) use transaction::{Sink, Transaction};
@@ -54,6 +57,8 @@ pub(super) struct Difference<'a> {
     pub(super) unswappable: &'a [u64],
     /// The databases and names of the keys that the target may lack, because their old deadlines have passed.
     pub(super) expired: &'a BTreeSet<(u64, Bytes)>,
+    /// `None` if the search indexes need no command, or the target can have none.
+    pub(super) indexes: Option<IndexChanges<'a>>,
 }
 
 /// Slots that one shard has at the old moment and one at the new, with their old and new prefix.
@@ -67,16 +72,32 @@ impl Difference<'_> {
         // Guarded keys are read before the transaction, and so under the numbers that their databases have before the swaps.
         let mut origins = Vec::from_iter(0..u64::from(DATABASES));
         let swapped = self.swap_databases(&mut origins, &mut out)?;
-        for (database, (old, new)) in (0..).zip(swapped.into_iter().zip(&self.new.databases)) {
-            out.database = self.source.shown(database);
+        let databases = Vec::from_iter(swapped.into_iter().zip(&self.new.databases).map(|(old, new)| {
             let overlaps = overlaps(old, new);
-            if self.is_flush_cheaper(&overlaps, new) {
+            (self.is_flush_cheaper(&overlaps, new), overlaps, new)
+        }));
+        // Quorate drops its indexes at a flush of their database, and Redis may at that of any.
+        let fatal = if out.is_for_quorate {
+            &databases[..1]
+        } else {
+            &databases
+        };
+        let drops_indexes = fatal.iter().any(|(is_flushed, ..)| *is_flushed);
+        out.database = self.source.spread;
+        self.indexes
+            .map_or(Ok(()), |indexes| indexes.remove(drops_indexes, &mut out))?;
+        for (database, (is_flushed, overlaps, new)) in (0..).zip(databases) {
+            out.database = self.source.shown(database);
+            if is_flushed {
                 out.push(vec!["FLUSHDB".into(), "ASYNC".into()])?;
                 values(self.new, new, self.share).try_for_each(|value| create(&value?, &mut out))?;
             } else {
                 self.change_keys(overlaps, origins[out.database as usize], &mut out)?;
             }
         }
+        out.database = self.source.spread;
+        self.indexes
+            .map_or(Ok(()), |indexes| indexes.add(drops_indexes, &mut out))?;
         Ok(out)
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use quorate_archive::feed::{Event, Feed};
 use quorate_archive::replay::{Moment, format_time};
 
@@ -14,7 +15,7 @@ use super::marker::State;
 use super::target::Target;
 use super::{Followed, FollowingExport, copy_kept, unfinished_import, unless_in_doubt};
 use crate::cluster::Shape;
-use crate::export::changes::{self, Difference, Sink, Transaction};
+use crate::export::changes::{self, Difference, IndexChanges, Sink, Transaction};
 use crate::failure::Failure;
 use crate::item::now_ms;
 use crate::observer::Progress;
@@ -199,6 +200,14 @@ impl<'a> Follower<'a> {
 
     fn send_difference(&mut self, server: usize, old: &Moment, new: &Moment) -> Result<(), Failure> {
         let mut expired = BTreeSet::new();
+        // A flush gives its database other segments.
+        let is_affected =
+            old.indexes != new.indexes || !new.indexes.is_empty() && old.databases != new.databases;
+        let present = if is_affected {
+            self.present_indexes(server)?
+        } else {
+            None
+        };
         loop {
             let target = &mut self.targets[server];
             let unswappable = target.unswappable(changes::has_swap(old, new))?;
@@ -209,6 +218,11 @@ impl<'a> Follower<'a> {
                 share: &target.share,
                 unswappable: &unswappable,
                 expired: &expired,
+                indexes: present.as_deref().map(|present| IndexChanges {
+                    old: &old.indexes,
+                    new: &new.indexes,
+                    present,
+                }),
             };
             let transaction = difference.transaction()?;
             let keys = target.commit(&transaction, state_of(new))?;
@@ -220,6 +234,18 @@ impl<'a> Follower<'a> {
             }
             expired.extend(keys.into_iter().map(|key| (key.database, key.name)));
         }
+    }
+
+    /// The names of the search indexes that a server has. `None`, after a warning, if it can have none.
+    fn present_indexes(&mut self, server: usize) -> Result<Option<Vec<Bytes>>, Failure> {
+        let names = self.targets[server].indexes(self.source.spread)?;
+        if let Err(why) = &names {
+            let addr = &self.targets[server].addr;
+            self.warn(&format!(
+                "the search indexes are not exported to {addr}, because {why}"
+            ));
+        }
+        Ok(names.ok())
     }
 
     /// Replaces all that the target has. Its marker says that it is unusable until the last transaction.
@@ -240,6 +266,11 @@ impl<'a> Follower<'a> {
         };
         copy.push(vec!["FLUSHALL".into(), "ASYNC".into()])?;
         copy.send(State::Copying)?;
+        if !moment.indexes.is_empty() && copy.follower.present_indexes(server)?.is_some() {
+            copy.transaction.database = copy.follower.source.spread;
+            let (old, new, present) = (&[], &moment.indexes, &[]);
+            IndexChanges { old, new, present }.add(true, &mut copy)?;
+        }
         for (database, segments) in (0..).zip(&moment.databases) {
             copy.transaction.database = copy.follower.source.shown(database);
             for value in changes::values(moment, segments, &share) {
@@ -313,7 +344,7 @@ impl Copying<'_, '_> {
 }
 
 impl Sink for Copying<'_, '_> {
-    fn push(&mut self, words: Vec<bytes::Bytes>) -> Result<(), Failure> {
+    fn push(&mut self, words: Vec<Bytes>) -> Result<(), Failure> {
         self.transaction.push(words)?;
         if self.transaction.bytes() >= self.follower.targets[self.server].copy_bytes() {
             self.send(State::Copying)?;

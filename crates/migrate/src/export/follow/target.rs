@@ -24,6 +24,7 @@ use crate::cluster::dedicated_databases;
 use crate::export::changes::Transaction;
 use crate::export::share::{Share, own_slots};
 use crate::failure::Failure;
+use crate::indexes::described;
 use crate::item::Key;
 use crate::libraries::{self, Libraries};
 use crate::redis::Server;
@@ -123,6 +124,27 @@ impl Target {
             .into_iter()
             .map(|database| cluster.shape.shown(database))
             .collect())
+    }
+
+    /// The names of the search indexes that the server has. The inner error says why it can have none in this database.
+    pub(super) fn indexes(&mut self, database: u64) -> Result<Result<Vec<Bytes>, String>, Failure> {
+        let only = match &self.remote {
+            Remote::Quorate(cluster) => cluster.shape.spread,
+            Remote::Redis(_) if self.share.is_of_cluster() => {
+                return Ok(Err("it is a Redis Cluster".to_owned()));
+            }
+            Remote::Redis(_) => 0,
+        };
+        if database != only {
+            return Ok(Err(format!(
+                "they are in database {database}, where it can have none"
+            )));
+        }
+        let names = self.remote.retry(|link| {
+            link.expect(&format!("SELECT {database}"))?;
+            described::names(link)
+        })?;
+        Ok(names.map_err(|why| format!("it answers FT._LIST with: {why}")))
     }
 
     /// The id of the cluster, if the target is one.

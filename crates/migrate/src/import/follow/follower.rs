@@ -312,6 +312,13 @@ impl Follower<'_> {
                 self.cutover.note_removal();
             }
             self.target.commit(batch)?;
+            for left_out in std::mem::take(&mut self.target.left_out) {
+                self.observer.left_out(&left_out.to_string());
+                self.target
+                    .checkpoint
+                    .tally
+                    .count(Outcome::LeftOut(left_out.reason));
+            }
         }
         for (master, replica) in self.target.checkpoint.masters.iter().zip(&streams.replicas) {
             replica.status().set_applied(master.offset);

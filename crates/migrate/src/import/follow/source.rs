@@ -64,6 +64,11 @@ impl Master {
         !self.slots.is_empty()
     }
 
+    /// Whether the search indexes are taken from this master. In a Redis Cluster, each has all of them.
+    pub(super) fn defines_indexes(&self) -> bool {
+        self.slots.first().is_none_or(|(first, _)| *first == 0)
+    }
+
     pub(super) fn owns(&self, key: &[u8]) -> bool {
         !self.is_of_cluster() || is_in_slots(key, &self.slots)
     }

@@ -17,7 +17,8 @@ use super::suspects::Revealed;
 use crate::audit::{Audit, Sample};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::item::now_ms;
+use crate::indexes;
+use crate::item::{LeftOut, now_ms};
 use crate::link::{Link, LinkError, text_of};
 use crate::session::{CommitAttempt, Session};
 
@@ -34,6 +35,8 @@ pub(super) struct Target {
     pub(super) checkpoint: Checkpoint,
     /// The value of the checkpoint's key.
     stored: Option<Vec<u8>>,
+    /// The commands on search indexes that the cluster has refused, until they are reported.
+    pub(super) left_out: Vec<LeftOut>,
     committed_at: Instant,
     session: Session,
     /// How far the cluster's clock is ahead of this machine's.
@@ -47,6 +50,7 @@ impl Target {
             cluster,
             checkpoint: Checkpoint::default(),
             stored: None,
+            left_out: Vec::new(),
             committed_at: Instant::now(),
             session: Session::default(),
             skew_ms: 0,
@@ -110,7 +114,7 @@ impl Target {
             link.expect(&format!("SELECT {sharded}"))?;
             request.replies(link, CHECKPOINT)
         })?;
-        Ok(replies.is_some_and(|all| all.iter().all(|reply| refusal(reply).is_none())))
+        Ok(replies.is_some_and(|all| all.iter().filter_map(refusal).all(is_expected)))
     }
 
     /// The time by the cluster's clock.
@@ -200,6 +204,14 @@ impl Target {
         let (mut revealed, lacks_keys) = (Revealed::default(), self.checkpoint.may_lack_filter);
         for (at, (words, reply)) in writes.enumerate() {
             let error = refusal(reply);
+            // The keys are right without the index, and a new copy would meet the same refusal.
+            if words[0].starts_with(b"FT.") {
+                let why = error.filter(|why| !is_expected(why));
+                let why = why.map(|why| format!("the cluster refuses {}: {why}", words[0].escape_ascii()));
+                self.left_out
+                    .extend(why.map(|why| LeftOut::index(&words[1], &why)));
+                continue;
+            }
             let is_suspect = batch.replayed.binary_search(&at).is_ok()
                 && revealed.take(databases[at], words, reply, error, lacks_keys);
             if let Some(why) = error.filter(|_| !is_suspect) {
@@ -263,6 +275,11 @@ fn refusal(reply: &Reply) -> Option<&str> {
         Reply::Array(all) => refusal(all.last()?),
         _ => None,
     }
+}
+
+/// Whether an error is one that commands on search indexes get although nothing is wrong.
+fn is_expected(error: &str) -> bool {
+    indexes::is_missing(error) || error == "Index already exists"
 }
 
 /// Watches the checkpoint. Returns its value, and how far the node's clock is ahead.

@@ -18,6 +18,7 @@ use crate::bloom;
 use crate::bookkeeping::is_of_export;
 use crate::cluster::Shape;
 use crate::dialect::depends_on_dialect;
+use crate::indexes::{self, replicated};
 use crate::item::{Command, Item, Key, LeftOut, Part, Reason, Subject, parse};
 use crate::observer::Observer;
 use crate::plan::{Planner, Purpose};
@@ -40,6 +41,17 @@ pub(super) struct Translator<'a> {
 impl Translator<'_> {
     /// Takes an item of a snapshot, or of a RESTORE's payload.
     pub(super) fn value(&mut self, mut item: Item) -> Result<(), Halt> {
+        let is_index = matches!(
+            item,
+            Item::Index(..)
+                | Item::LeftOut(LeftOut {
+                    reason: Reason::Index,
+                    ..
+                })
+        );
+        if is_index && !self.master.defines_indexes() {
+            return Ok(());
+        }
         if let Item::Part(Part {
             key,
             deadline_ms,
@@ -89,8 +101,10 @@ impl Translator<'_> {
         plan.outcome.inspect(|outcome| self.tally.count(*outcome));
         self.batch.shows_writer |= !plan.writes.is_empty();
         for write in plan.writes {
-            if let Purpose::Key(of) = write.purpose {
-                self.tally.count(Outcome::Key(of));
+            match write.purpose {
+                Purpose::Key(of) => self.tally.count(Outcome::Key(of)),
+                Purpose::Index { .. } => self.tally.count(Outcome::Index),
+                _ => {}
             }
             match write.purpose {
                 Purpose::Library { .. } => self.batch.functions.push(write.words),
@@ -131,8 +145,37 @@ impl Translator<'_> {
                 Ok(())
             }
             b"SWAPDB" => self.swap(command),
+            _ if let Some(words) = replicated::public_form(&command.words) => {
+                self.define(command.database, words)
+            }
             _ => self.write(command),
         }
+    }
+
+    /// Takes a command on a search index or an alias.
+    fn define(&mut self, of_source: u64, words: Vec<Bytes>) -> Result<(), Halt> {
+        let Some(database) = self
+            .database(of_source)?
+            .filter(|_| self.master.defines_indexes())
+        else {
+            return Ok(());
+        };
+        let created = (words[0] == "FT.CREATE").then(|| replicated::created(&words));
+        let is_possible = self.planner.lacks_indexes(database).is_none();
+        if let Some(index) = created {
+            if !is_possible || indexes::refusal(&index).is_some() {
+                return self.value(Item::Index(of_source, index));
+            }
+            // Redis drops its indexes at a flush of any database, so the cluster may still have one of this name.
+            indexes::clear(&index.name)
+                .into_iter()
+                .for_each(|words| self.batch.push(database, words));
+            self.tally.count(Outcome::Index);
+        }
+        if is_possible {
+            self.push(database, words);
+        }
+        Ok(())
     }
 
     /// Removes the keys of all databases that are followed.

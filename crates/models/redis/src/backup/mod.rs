@@ -5,12 +5,14 @@
 //! Both work a page at a time, which bounds the work of each step.
 
 mod dry_run;
+mod indexes;
 mod load;
 mod read;
 mod records;
 mod values;
 
 pub use dry_run::DryRun;
+pub use indexes::{Definition, decode_index, encode_index, is_index};
 pub use load::load;
 pub use read::{Cursor, Page, page};
 pub use records::{decode, kind_of_record, slot_of_record};
