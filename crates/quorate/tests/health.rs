@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 
 use crate::support::control::ctl;
 use crate::support::http::{http, send};
+use crate::support::indexes::searching;
 use crate::support::proxy::{End, Proxy};
-use crate::support::{Cluster, SHARDS, ask, bulk, metric, ok, until};
+use crate::support::{Cluster, SHARDS, ask, bulk, metric, ok, page, until};
 
 /// The shard of the keys with the tag `{a}`.
 const SHARD_OF_A: u64 = 8;
@@ -251,4 +252,40 @@ impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
+}
+
+#[test]
+fn the_metrics_and_the_page_show_each_search_index() {
+    let cluster = Cluster::start(3, &[]);
+    let client = &mut searching(&cluster);
+    assert!(!page(&cluster.nodes[0], "/metrics").contains("quorate_index_documents{"));
+    assert_eq!(ask(client, r#"FT.CREATE a"b SCHEMA n NUMERIC"#), ok());
+    for (key, value) in (0..20).map(|key| (key, if key < 18 { "1" } else { "none" })) {
+        assert_eq!(ask(client, &format!("HSET {key} n {value}")), Reply::Int(1));
+    }
+    let sum = |name: &str| -> f64 {
+        let head = format!(r#"quorate_index_{name}{{index="a\\\"b"}} "#);
+        let value = |node| {
+            page(node, "/metrics")
+                .lines()
+                .find_map(|line| line.strip_prefix(&head)?.parse::<f64>().ok())
+        };
+        cluster.nodes.iter().filter_map(value).sum()
+    };
+    until("each document is counted once", || {
+        (sum("documents"), sum("failures")) == (18.0, 2.0)
+    });
+    assert!(sum("size_bytes") > 0.0 && sum("filled_ratio") >= 1.0);
+    let listed = || http(&cluster.nodes[0], "GET", "/v1/health?rows", "").1["indexes"].take();
+    until("the page has the sums", || {
+        let index = &listed()[r#"a\"b"#];
+        json!([
+            index["documents"],
+            index["failures"],
+            index["slots"],
+            index["filled-slots"]
+        ]) == json!([18, 2, 16384, 16384])
+    });
+    assert_eq!(ask(client, r#"FT.DROPINDEX a"b"#), ok());
+    until("it is gone", || listed() == json!({}));
 }

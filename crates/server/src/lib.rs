@@ -66,6 +66,7 @@ pub mod config;
 pub mod escaped_key;
 pub mod explain;
 pub mod health;
+pub mod index_figures;
 pub mod json;
 pub mod metrics;
 pub mod offline;

@@ -11,6 +11,7 @@ use quorate_storage::engine::EngineFigures;
 use quorate_store::Counter;
 
 use crate::health::{Saturation, WaitingClient};
+use crate::index_figures::{IndexFigures, Indexes};
 use crate::process::Usage;
 use crate::status::{NodeStatus, ShardRole, ShardRow, Shared};
 
@@ -53,6 +54,7 @@ pub fn prometheus(shared: &Shared) -> String {
         out.health(shared);
         out.saturation(&status.shards);
         out.shards(&status.shards);
+        out.indexes(&shared.indexes.figures());
         out.etcd(
             shared
                 .grpc
@@ -294,6 +296,44 @@ impl Exposition {
         for (name, help, value) in figures {
             self.value(name, help, value as f64);
         }
+    }
+
+    fn indexes(&mut self, indexes: &Indexes) {
+        let mut family = |name, help, value: fn(&IndexFigures) -> f64| {
+            let label = |index: &str| {
+                format!(
+                    "{{index=\"{}\"}}",
+                    index.replace('\\', r"\\").replace('"', "\\\"")
+                )
+            };
+            self.family(
+                name,
+                help,
+                indexes
+                    .iter()
+                    .map(|(index, figures)| (label(index), value(figures))),
+            );
+        };
+        family(
+            "quorate_index_documents",
+            "Documents of a search index in the shards led here.",
+            |index| index.documents as f64,
+        );
+        family(
+            "quorate_index_failures",
+            "Documents in the shards led here that a search index could not take.",
+            |index| index.failures as f64,
+        );
+        family(
+            "quorate_index_size_bytes",
+            "The rows of a search index in the shards led here, before compression.",
+            |index| index.bytes as f64,
+        );
+        family(
+            "quorate_index_filled_ratio",
+            "The share of the slots led here for which a search index is complete.",
+            |index| index.filled_slots as f64 / index.slots.max(1) as f64,
+        );
     }
 
     /// What this node knows of other nodes' replicas.
@@ -539,6 +579,9 @@ mod tests {
             }],
             ..NodeStatus::default()
         });
+        shared
+            .indexes
+            .set([("a".to_owned(), IndexFigures::default())].into());
         let mut health = ClusterHealth::new(Lists::default(), |_| Reports::new());
         health.copies.archives.push(Default::default());
         health.copies.exports.push(Default::default());

@@ -17,6 +17,7 @@ use quorate_transport::{Circuits, Peers, WorkerLinks};
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::Connections;
 use crate::health::NodeReport;
+use crate::index_figures::IndexWatch;
 use crate::log_writer::LogWriter;
 use crate::serving::{Failovers, Serving};
 use crate::status::{
@@ -36,6 +37,8 @@ const HIBERNATING_US_MAX: u64 = 1_500_000;
 /// How long a starting node that knows all leaders stays unready while it waits for the *coordinator*, which runs commands
 /// over several shards. The first such command then need not wait.
 const COORDINATOR_WAIT_US: u64 = 2_000_000;
+/// A node tells the others of so many search indexes, in the order of their names.
+const REPORTED_INDEXES_MAX: usize = 100;
 
 /// Builds a worker's reports. On the first worker it also publishes the node's status.
 pub(crate) struct Publisher {
@@ -45,6 +48,7 @@ pub(crate) struct Publisher {
     serving: Serving,
     failovers: Option<Failovers>,
     dependents: Dependents,
+    indexes: IndexWatch,
     /// `None` once the node has stopped waiting for the coordinator.
     awaits_coordinator_until_us: Option<u64>,
     next_us: u64,
@@ -113,6 +117,7 @@ impl Publisher {
             serving: Serving::default(),
             failovers: None,
             dependents: Dependents::default(),
+            indexes: IndexWatch::default(),
             awaits_coordinator_until_us: Some(now_us + COORDINATOR_WAIT_US),
             next_us: 0,
             slack_us: 0,
@@ -165,6 +170,13 @@ impl Publisher {
                 .archive
                 .is_some_and(|archive| archive.is_restorable),
             backup_age_s: status.backup_age_s,
+            indexes: self
+                .shared
+                .indexes
+                .figures()
+                .into_iter()
+                .take(REPORTED_INDEXES_MAX)
+                .collect(),
         })
     }
 
@@ -192,6 +204,8 @@ impl Publisher {
         let pause_us = if is_settled { EVERY_US } else { 0 };
         self.next_us = now_us + pause_us + EVERY_US_PER_REPLICA * rows.len() as u64;
         copy_counters(counters, from, &replicas);
+        self.indexes
+            .poll(&self.shared.indexes, from.store, &replicas, now_us);
         self.changes = changes;
         self.slack_us = HIBERNATING_US_MAX.min(EVERY_US_PER_HIBERNATING * counters.replicas_asleep);
         let mut report = Report {

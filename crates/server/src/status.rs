@@ -21,6 +21,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::grpc;
 use crate::health::{Copies, HealthVerdict, Saturation};
+use crate::index_figures::IndexReader;
 use crate::memory::Account;
 use crate::rates::History;
 
@@ -296,6 +297,7 @@ pub struct Shared {
     started: Instant,
     pub(crate) started_wall: SystemTime,
     pub(crate) grpc: grpc::Metrics,
+    pub(crate) indexes: IndexReader,
     pub(crate) account: OnceLock<Arc<Account>>,
     /// Becomes true when the node, which is shutting down, closes its ports.
     pub(crate) is_closing: watch::Sender<bool>,
@@ -314,6 +316,7 @@ impl Default for Shared {
             started: Instant::now(),
             started_wall: SystemTime::now(),
             grpc: grpc::Metrics::default(),
+            indexes: IndexReader::default(),
             account: OnceLock::new(),
             is_closing: watch::Sender::new(false),
             scraped: Notify::new(),

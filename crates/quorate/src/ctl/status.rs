@@ -161,6 +161,7 @@ fn ask_node(target: &Target, address: &str) -> Result<NodeReport, String> {
         archive_age_s: number("archive_age_seconds:"),
         is_archive_restorable: number("archive_restorable:") == Some(1),
         backup_age_s: number("backup_age_seconds:"),
+        indexes: Default::default(),
     })
 }
 

@@ -36,6 +36,11 @@ pub struct ClusterHealth {
 }
 
 impl ClusterHealth {
+    /// The search indexes in the shards whose leaders have reported.
+    pub(crate) fn indexes(&self) -> crate::index_figures::Indexes {
+        crate::index_figures::sum(self.reports.values().flatten().map(|report| &report.indexes))
+    }
+
     /// `ask` gets the stores that are not known to be down, and returns their reports.
     pub fn new(lists: Lists, ask: impl FnOnce(&[&Row]) -> Reports) -> Self {
         let is_one_view = lists.controller.is_none();

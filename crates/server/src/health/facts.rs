@@ -71,4 +71,6 @@ pub struct NodeReport {
     pub is_archive_restorable: bool,
     /// The age of the last backup.
     pub backup_age_s: Option<u64>,
+    /// The search indexes in the shards that it leads.
+    pub indexes: crate::index_figures::Indexes,
 }

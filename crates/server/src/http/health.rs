@@ -21,7 +21,7 @@ use crate::status::{DiskSpeed, NodeStatus, Shared};
 /// The pause between two verdicts for the metrics.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// `GET /v1/health`. With `?rows` it also rates each store and shard.
+/// `GET /v1/health`. With `?rows` it also rates each store and shard, and lists the search indexes.
 pub(super) async fn health(
     State(shared): State<Arc<Shared>>,
     Extension(node): Extension<Node>,
@@ -35,6 +35,7 @@ pub(super) async fn health(
     if query.is_some() {
         document["store-rows"] = health.rated_stores().into();
         document["shard-rows"] = health.rated_shards().into();
+        document["indexes"] = json!(health.indexes());
     }
     Ok(json_response(&document))
 }

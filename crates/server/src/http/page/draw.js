@@ -184,6 +184,21 @@ function drawShards({ nodes, shards: withKeys, coordinators }, shown) {
   $("more").hidden = rows.length <= shown;
 }
 
+function drawIndexes({ indexes = {} }) {
+  const rows = Object.entries(indexes).map(([name, figures]) => ({ name, ...figures }));
+  $("searching").hidden = !rows.length;
+  const filled = ({ slots, "filled-slots": done }) => done === slots ? "complete" :
+    [el("progress", { value: done, max: slots, "aria-hidden": true }), `${Math.floor((100 * done) / slots)} %`];
+  const isPartial = rows.some((row) => row.slots < 16384);
+  drawTable($("indexes"), [
+    [term("index", "Index"), "sent", (row) => row.name],
+    ["Filled", "", filled],
+    ["Documents", "number", (row) => count(row.documents)],
+    [term("index", "Failures"), "number", (row) => el(`span.${row.failures ? "warn" : ""}`, null, count(row.failures))],
+    ["Size", "number.wide", (row) => bytes(row.bytes)],
+  ], [[null, rows], [isPartial && "Some shards have not reported.", []]]);
+}
+
 /** The key spaces that need attention come first, and then the busiest. */
 function drawKeySpaces(rows, shown) {
   const load = (row) => row["operations-per-second"];

@@ -84,6 +84,7 @@ function draw() {
   drawOperations(cluster);
   drawMap(cluster);
   drawShards(cluster, shown);
+  drawIndexes(health);
   drawKeySpaces(keySpaces, keySpacesShown);
   drawSurveys(surveys);
   drawHere(overview, busy);
