@@ -29,9 +29,9 @@ const STORE_LAYERS: &str = "time api error shared opaque options records pending
                             requests snapshots membership replay repair users control start store plugin redis_hooks";
 
 /// The folders and files of the Redis model. Each imports only those before it.
-const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc ops commands apply \
-                            preload query waits sizes request scripts sessions dedicated watches changed_keys cross_shard backup \
-                            snapshot";
+const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc documents ops commands \
+                            apply preload query waits sizes request scripts sessions dedicated watches changed_keys cross_shard \
+                            backup snapshot";
 
 /// Structs whose fields are counted, with their crates.
 const STRUCTS: &[(&str, &str)] = &[

@@ -1,4 +1,4 @@
-//! Search indexes on real nodes: with users, and across a crash.
+//! Search indexes on real nodes: with users, timeouts and restarts.
 
 use std::time::Duration;
 
@@ -41,7 +41,8 @@ fn users_reach_only_the_indexes_whose_keys_they_may_read() {
         "FT.INFO all",
         "FT.TAGVALS all n",
         "FT.CREATE wide PREFIX 2 a b SCHEMA n NUMERIC",
-        "FT.ALTER all SCHEMA ADD t TAG",
+        "FT.CREATE theirs PREFIX 1 a SCHEMA n NUMERIC",
+        "FT.ALTER all SCHEMA ADD n TAG",
         "FT.DROPINDEX all",
         "FT.DROPINDEX own DD",
         "FT.ALIASDEL theirs",
@@ -63,6 +64,29 @@ fn users_reach_only_the_indexes_whose_keys_they_may_read() {
     refused.iter().for_each(|command| assert_refused(&[], command));
     assert_refused(&["MULTI"], "FT.SEARCH all *");
     assert_refused(&["DISCARD", "FT.DROPINDEX own"], "FT.DROPINDEX theirs");
+}
+
+#[test]
+fn a_query_ends_at_its_timeout_and_an_index_goes_with_its_documents() {
+    for mode in ["proxy", "cluster"] {
+        let cluster = Cluster::alone_with(&["--redis-mode", mode]);
+        create(&cluster, "i SCHEMA t TAG");
+        let mut client = cluster.client(0);
+        let tags = Vec::from_iter((0..200).map(|tag| tag.to_string())).join(",");
+        for nth in 0..600 {
+            assert_eq!(ask(&mut client, &format!("HSET k{nth} t {tags}")), Reply::Int(1));
+        }
+        let slow = "FT.AGGREGATE i * APPLY split(@t) AS a GROUPBY 2 @a @a TIMEOUT 20";
+        assert_eq!(
+            ask(&mut client, slow),
+            Reply::Error("Timeout limit was reached".into())
+        );
+        for command in ["FT.ALIASADD live i", "FT.DROPINDEX live DD"] {
+            assert_eq!(ask(&mut client, command), ok());
+        }
+        assert_eq!(ask(&mut client, "FT._LIST"), Reply::Array(Vec::new()));
+        assert_eq!(ask(&mut client, "DBSIZE"), Reply::Int(0));
+    }
 }
 
 #[test]

@@ -181,7 +181,7 @@ impl Listed {
         let is_readable = |prefix: &Bytes| readable.iter().any(|own| prefix.starts_with(own));
         if !self.prefixes.iter().all(is_readable) {
             refuse!(
-                "NOPERM this user may not read all keys with the prefixes of the index {}",
+                "NOPERM this user lacks permissions for some keys with the prefixes of the index {}",
                 shown(&self.name)
             );
         }

@@ -393,7 +393,12 @@ impl<'a> Builder<'a> {
         let column = match self.schema.field(name) {
             _ if self.is_grouped => refuse!("Property `{}` not loaded nor in pipeline", shown(name)),
             Some((number, field)) if matches!(field.kind, Kind::Numeric) => {
-                self.add(Origin::Number(number, sort_key(number)))?
+                let column = self.add(Origin::Number(number, sort_key(number)))?;
+                // LOAD * returns the field with all its digits, unless a column has its name.
+                if self.fields.is_some() && field.name == field.identifier {
+                    return Ok(column);
+                }
+                column
             }
             Some((number, field)) if field.is_sortable && !self.loads_all => {
                 self.add(Origin::Text(sort_key(number)))?

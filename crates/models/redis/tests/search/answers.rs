@@ -162,6 +162,76 @@ fn what_has_expired_is_neither_found_nor_counted() {
 }
 
 #[test]
+fn a_filter_admits_a_document_once_the_field_that_kept_it_out_has_expired() {
+    check(
+        "FT.CREATE i FILTER !exists(@hidden) SCHEMA t TAG
+        HSET d t a hidden 1
+        HPEXPIREAT d 2000 FIELDS 1 hidden
+        FT.SEARCH i * NOCONTENT => 0
+        FT.INFO i ~> hash_indexing_failures 0
+        at 2000
+        FT.SEARCH i @t:{a} NOCONTENT => 1 d
+        FT.SEARCH i * NOCONTENT INKEYS 0 => 0",
+    );
+}
+
+#[test]
+fn a_document_with_several_numbers_sorts_by_its_first() {
+    let documents = (10..110).map(|nth| format!("JSON.SET d{nth} $ {{\"n\":[{},{}]}}\n", nth / 2, 200 - nth));
+    check(&format!(
+        "FT.CREATE i ON JSON SCHEMA $.n AS n NUMERIC
+        {}
+        FT.SEARCH i * NOCONTENT SORTBY n LIMIT 1 2 => 100 d11 d12
+        FT.SEARCH i * NOCONTENT SORTBY n DESC LIMIT 0 1 => 100 d108
+        FT.AGGREGATE i @n:[190,190] LOAD 1 @n => 1 n [5,190]",
+        String::from_iter(documents)
+    ));
+}
+
+#[test]
+fn a_long_chain_of_parentheses_is_a_flat_list() {
+    let chain = |first, step: &str| format!("{}{first}{}", "(".repeat(1000), step.repeat(1000));
+    check(&format!(
+        "{DOCUMENTS}
+        FT.SEARCH i `{}` NOCONTENT SORTBY n DIALECT 2 => 2 d1 d2
+        FT.SEARCH i `{}` NOCONTENT => 1 d2",
+        chain("@n:[2 2]", " | @n:[1 1.5])"),
+        chain("@n:[2 9]", " @g:{a})")
+    ));
+}
+
+#[test]
+fn load_of_all_fields_keeps_the_digits_of_the_sorted_one() {
+    check(
+        "FT.CREATE i SCHEMA n NUMERIC
+        HSET d n 1700000000.123456
+        FT.AGGREGATE i * LOAD * SORTBY 1 @n => 1 n 1700000000.123456",
+    );
+}
+
+#[test]
+fn a_cursor_stays_with_its_index_when_the_alias_moves() {
+    let mut shards = Shards::new(&[0, 8000], 0);
+    for name in ["a", "b"] {
+        shards.run(&format!("FT.CREATE {name} PREFIX 1 {name} SCHEMA t TAG"));
+        (0..20).for_each(|nth| drop(shards.run(&format!("HSET {name}{nth} t {name}"))));
+    }
+    shards.run("FT.ALIASADD live a");
+    let first = shards.run("FT.AGGREGATE live * LOAD 1 t WITHCURSOR COUNT 2");
+    shards.run("FT.ALIASUPDATE live b");
+    let id = first.rsplit(' ').next().unwrap();
+    assert_eq!(shards.run(&format!("FT.CURSOR READ live {id}")), first);
+}
+
+#[test]
+fn a_shard_that_has_all_documents_may_use_all_the_memory_of_a_query() {
+    let mut shards = Shards::new(&Vec::from_iter((0..64).map(|nth| nth * 256)), 0);
+    shards.run("FT.CREATE i SCHEMA t TEXT NOINDEX");
+    shards.run(&format!("HSET d t {}", "a".repeat(3 << 20)));
+    assert_eq!(shards.run("FT.SEARCH i * NOCONTENT SORTBY t"), "1 d");
+}
+
+#[test]
 fn indexes_are_altered_aliased_and_dropped() {
     check(&format!(
         "{DOCUMENTS}

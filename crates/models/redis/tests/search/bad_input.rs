@@ -18,7 +18,7 @@ fn shards() -> Shards {
 
 #[test]
 fn errors_name_their_cause_and_position() {
-    let (mut shards, deep, wide) = (shards(), "(".repeat(100_000), "a|".repeat(100_000));
+    let (mut shards, deep, wide) = (shards(), "( ".repeat(100_000), "a|".repeat(100_000));
     let cases = [
         (
             "FT.SEARCH i `hello )`".to_owned(),
@@ -42,8 +42,12 @@ fn errors_name_their_cause_and_position() {
             "blob size (4) does not match",
         ),
         (
-            format!("FT.SEARCH i {deep}"),
-            "More than 64 levels of nesting at offset 64",
+            format!("FT.SEARCH i `{deep}`"),
+            "More than 64 levels of nesting at offset 127",
+        ),
+        (
+            format!("FT.SEARCH i `{}a{}`", "(".repeat(2000), "|b) c)".repeat(1000)),
+            "More than 64 levels of nesting",
         ),
         (
             format!("FT.SEARCH i {} DIALECT 2", "-".repeat(100_000)),
@@ -56,7 +60,7 @@ fn errors_name_their_cause_and_position() {
         (format!("FT.SEARCH i {wide}"), "More than 32768 terms"),
         (format!("FT.SEARCH i @g:{{{wide}}}"), "More than 32768 terms"),
         (
-            format!("FT.AGGREGATE i * FILTER {deep}"),
+            format!("FT.AGGREGATE i * FILTER `{deep}`"),
             "More than 64 levels of nesting",
         ),
         (
@@ -70,6 +74,29 @@ fn errors_name_their_cause_and_position() {
             ),
             "have more than 4 MiB",
         ),
+        (
+            format!(
+                "FT.AGGREGATE i * APPLY split('a') AS x GROUPBY 8000 {}",
+                "@x ".repeat(8000)
+            ),
+            "at most 64 properties",
+        ),
+        (
+            format!(
+                "FT.AGGREGATE i * APPLY split('a,b,c') AS x GROUPBY 40 {}",
+                "@x ".repeat(40)
+            ),
+            "groups of one row take more than 32 MiB",
+        ),
+        (
+            format!(
+                "FT.AGGREGATE i * APPLY '{}' AS x FILTER {}0",
+                "a".repeat(100_000),
+                "contains(@x,'')+".repeat(4000)
+            ),
+            "groups of one row take more than 32 MiB",
+        ),
+        ("FT.SEARCH i @g:{$p} PARAMS 2 p a".to_owned(), "need DIALECT 2"),
         ("FT.AGGREGATE i * APPLY 1+".to_owned(), "Syntax error at offset 2"),
         ("FT.SEARCH i a HIGHLIGHT".to_owned(), "HIGHLIGHT is not supported"),
         (

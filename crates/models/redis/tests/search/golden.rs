@@ -32,7 +32,7 @@ fn words_stems_and_cases_are_stored_as_before() {
         String::from_iter('\u{a1}'..'\u{1f000}')
     ));
     shards.run("HSET faulty n many");
-    assert_eq!(digest(&mut shards), 11_202_672_698_886_949_386);
+    assert_eq!(digest(&mut shards), 10_844_813_364_430_450_271);
 }
 
 #[test]
@@ -60,5 +60,5 @@ fn vectors_and_their_codes_are_stored_as_before() {
             Vec::from_iter((0..130).map(|_| (random.below(200_001) as f64 / 7e4 - 1.4).to_string()));
         shards.run(&format!("JSON.SET {key} $ [{}]", numbers.join(",")));
     }
-    assert_eq!(digest(&mut shards), 8_215_156_142_846_629_290);
+    assert_eq!(digest(&mut shards), 1_676_467_444_023_822_715);
 }

@@ -21,6 +21,9 @@ use crate::scanner::Scanner;
 use crate::schema::{Field, Kind, Schema};
 use crate::text::{folded, is_word_byte, normalized, stem, unescaped, word_length, words};
 
+/// From so many opening parentheses in a row, they are parsed without recursion.
+const CHAIN_MIN: usize = 16;
+
 /// The options of a command that decide what its query means.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Syntax<'a> {
@@ -46,6 +49,8 @@ pub(super) struct Parser<'a> {
     scope: Scope,
     /// Whether the current operand follows `@field:`.
     is_in_field: bool,
+    /// An operand that is parsed already, and with which the next expression begins.
+    first_operand: Option<Option<Node>>,
 }
 
 pub(super) type Parsed = Result<Option<Node>, Refusal>;
@@ -60,6 +65,7 @@ impl Query {
             ranges: 0,
             scope: None,
             is_in_field: false,
+            first_operand: None,
         };
         if let Some(names) = syntax.fields.filter(|names| !names.is_empty()) {
             parser.scope = parser.scope_of(&Vec::from_iter(
@@ -91,6 +97,21 @@ impl Query {
 }
 
 impl Node {
+    /// Merges a union or an intersection with its first part, if that is of the same kind.
+    fn flatten(&mut self) -> bool {
+        let is_union = matches!(self, Self::Any(_));
+        let (Self::Any(parts) | Self::All(parts, None)) = self else {
+            return false;
+        };
+        let mut merged = match (parts.first_mut(), is_union) {
+            (Some(Self::Any(inner)), true) | (Some(Self::All(inner, None)), false) => std::mem::take(inner),
+            _ => return false,
+        };
+        merged.extend(parts.drain(1..));
+        *parts = merged;
+        true
+    }
+
     /// The numbers between two bounds, each of which may be excluded.
     pub(crate) fn between(
         field: u16,
@@ -162,6 +183,9 @@ impl<'a> Parser<'a> {
     }
 
     fn operand(&mut self) -> Parsed {
+        if let Some(node) = self.first_operand.take() {
+            return self.with_attributes(node);
+        }
         self.skip_separators();
         let wrap = match self.text.rest() {
             [b'-', after @ ..] if number::length_at_start(after) < word_length(after).max(1) => Node::Not,
@@ -194,6 +218,7 @@ impl<'a> Parser<'a> {
         self.text.widen()?;
         let is_later = self.syntax.dialect > 1;
         match self.text.rest() {
+            rest if rest.starts_with(&[b'('; CHAIN_MIN]) => self.chain(),
             [b'(', ..] => {
                 self.text.take(1);
                 let node = self.expression()?;
@@ -215,6 +240,22 @@ impl<'a> Parser<'a> {
             _ if is_later && self.text.eat_here("ismissing(") => self.missing().map(Some),
             _ => self.word(),
         }
+    }
+
+    /// `(((a | b) | c) | d)`, which libraries make of a list of conditions. It becomes a flat list, and so may be long.
+    fn chain(&mut self) -> Parsed {
+        let mut node = None;
+        for step in 0..self.text.take_while(|byte| byte == b'(').len() {
+            self.text.widen()?;
+            self.first_operand = (step > 0).then_some(node);
+            node = self.expression()?;
+            self.text.expect(")")?;
+            // Any other step makes the tree deeper, and so counts for the rest of the query.
+            if !node.as_mut().is_some_and(Node::flatten) {
+                self.text.descend()?;
+            }
+        }
+        Ok(node)
     }
 
     /// A word, a number or a parameter, which may have a `*` on either side.
