@@ -1,4 +1,4 @@
-//! Keeps postings and the codes of vectors in memory, side by side, because scanning their rows takes a hundred times as long.
+//! Keeps postings, numbers and the codes of vectors in memory, side by side, because scanning their rows takes a hundred times as long.
 //!
 //! Writes never touch the cache. A *block* of it covers a range of slots, and is valid for any snapshot in which those have the
 //! same *fingerprint*, which is a sum of hashes of their documents' entries (IX4). If that differs, the parts whose own
@@ -135,4 +135,24 @@ impl Block {
 /// Where the ids in a range are in a sorted list.
 pub(crate) fn among(list: &[Id], ids: Range<Id>) -> Range<usize> {
     list.partition_point(|id| *id < ids.start)..list.partition_point(|id| *id < ids.end)
+}
+
+/// Where some ids are in a sorted list. Both are read from front to back, which the processor's caches favor.
+pub(crate) fn places(list: &[Id], wanted: &[Id]) -> impl Iterator<Item = usize> {
+    const STRIDE: usize = 8;
+    let (mut at, mut wanted) = (0, wanted.iter().peekable());
+    std::iter::from_fn(move || {
+        loop {
+            let id = *wanted.peek()?;
+            while list.get(at + STRIDE).is_some_and(|own| own < id) {
+                at += STRIDE;
+            }
+            at += list[at..].iter().position(|own| own >= id)?;
+            if list[at] == *id {
+                at += 1;
+                return Some(at - 1);
+            }
+            wanted.next();
+        }
+    })
 }

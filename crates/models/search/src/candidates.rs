@@ -138,6 +138,12 @@ impl Planner<'_> {
         parts.remove(first);
         found.is_exact &= is_exact;
         for part in parts {
+            if let Node::Numbers(field, range) = part
+                && let Some(ids) = self.index.in_range(&found.ids, *field, range)?
+            {
+                found.ids = ids;
+                continue;
+            }
             let worth = (found.ids.len() * POSTINGS_PER_ENTRY).min(CANDIDATES_MAX - found.ids.len());
             let (other, is_negated) = match part {
                 _ if found.ids.is_empty() => break,

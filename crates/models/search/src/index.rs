@@ -8,17 +8,18 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
 use quorate_model_common::layout::malformed;
 use quorate_storage::engine::{EngineError, View};
 
-use crate::cache::IndexCache;
+use crate::cache::{Block, IndexCache, Key};
 use crate::entry::Entry;
 use crate::indexer::reindex;
 use crate::keyspace::Shard;
-use crate::rows::{DEADLINE, ENTRY, GROUP_TOTALS, Id, Rows, ids_of};
+use crate::rows::{DEADLINE, ENTRY, GROUP_TOTALS, Id, Rows, SLOT_TOTALS, ids_of};
 use crate::schema::Schema;
 use crate::totals::{self, Totals};
 
@@ -110,6 +111,27 @@ impl<'a> Index<'a> {
     /// Whether a document is in this shard, and has not expired.
     pub(crate) fn is_visible(&self, id: Id) -> bool {
         self.own_ids.contains(&id) && self.expired.binary_search(&id).is_err()
+    }
+
+    /// The cached block of a group of slots, which has this fingerprint. `read` appends what the cache lacks.
+    pub(crate) fn block_of_group(
+        &self,
+        key: Key,
+        slots: &Range<u16>,
+        fingerprint: u128,
+        read: impl FnMut(Range<Id>, &mut Block) -> Result<(), EngineError>,
+    ) -> Result<Arc<Block>, EngineError> {
+        let old = match self.cache.get(key) {
+            Some(block) if block.is_current(fingerprint) => return Ok(block),
+            stale => stale.unwrap_or_default(),
+        };
+        let per_slot = totals::read(self.view, self.rows, SLOT_TOTALS, slots)?;
+        let parts = Vec::from_iter(
+            per_slot
+                .iter()
+                .map(|(slot, totals)| (*slot..slot + 1, totals.fingerprint)),
+        );
+        Ok(self.cache.insert(key, old.refreshed(&parts, read)?, parts))
     }
 
     /// The entry of a document that a posting or a code names.

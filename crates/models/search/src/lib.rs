@@ -13,7 +13,7 @@
 //! | `rows`, `entry`, `totals` | how an index is stored |
 //! | `keyspace`, `extract`, `indexer`, `tasks` | how it follows its documents, is filled, and is removed |
 //! | `scanner`, `query`, `expression` | the two languages |
-//! | `index`, `cache`, `postings`, `candidates`, `sorting`, `matching`, `scoring`, `vector`, `select` | how a shard finds the matches of a query |
+//! | `index`, `cache`, `postings`, `columns`, `candidates`, `sorting`, `matching`, `scoring`, `vector`, `select` | how a shard finds the matches of a query |
 //! | `command`, `plan`, `aggregate`, `hits`, `info` | the commands that read, and their replies |
 //! | `rounds`, `serve`, `gather`, `cursors` | how a node asks one shard or several |
 //! | `scratch` | how a cross-shard transaction reads an index |
@@ -23,6 +23,7 @@ mod args;
 mod cache;
 mod candidates;
 mod catalog;
+mod columns;
 mod command;
 mod cursors;
 mod define;

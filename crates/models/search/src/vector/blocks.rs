@@ -1,15 +1,14 @@
 //! Reads the codes of a field's vectors, from the cache if they fit it. It has a block for each group of slots.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use quorate_storage::engine::EngineError;
 
 use super::Probe;
-use crate::cache::{Block, Key};
+use crate::cache::Block;
 use crate::index::Index;
-use crate::rows::{CODE, Id, Rows, SLOT_TOTALS, hash, ids_of, name};
-use crate::totals::{self, group_of};
+use crate::rows::{CODE, Id, Rows, hash, ids_of, name};
+use crate::totals::group_of;
 
 /// How many bytes of codes are read at a time if they are not cached.
 const PAGE_BYTES: usize = 1 << 20;
@@ -32,7 +31,8 @@ impl Index<'_> {
             let count_max = totals.vector_bytes as usize / (probe.field.bytes() + code_bytes);
             if count_max <= self.cache.ids_max(code_bytes) {
                 let key = (self.id, name, slots.start);
-                take(&*self.cached_codes(probe, key, &slots, totals.fingerprint)?)?;
+                let read = |ids, block: &mut Block| self.read_codes(probe, ids, usize::MAX, block).map(drop);
+                take(&*self.block_of_group(key, &slots, totals.fingerprint, read)?)?;
                 continue;
             }
             while !ids.is_empty() {
@@ -42,29 +42,6 @@ impl Index<'_> {
             }
         }
         Ok(())
-    }
-
-    fn cached_codes(
-        &self,
-        probe: &Probe,
-        key: Key,
-        slots: &Range<u16>,
-        fingerprint: u128,
-    ) -> Result<Arc<Block>, EngineError> {
-        let old = match self.cache.get(key) {
-            Some(block) if block.is_current(fingerprint) => return Ok(block),
-            stale => stale.unwrap_or_default(),
-        };
-        let per_slot = totals::read(self.view, self.rows, SLOT_TOTALS, slots)?;
-        let parts = Vec::from_iter(
-            per_slot
-                .iter()
-                .map(|(slot, totals)| (*slot..slot + 1, totals.fingerprint)),
-        );
-        let block = old.refreshed(&parts, |ids, block| {
-            self.read_codes(probe, ids, usize::MAX, block).map(drop)
-        })?;
-        Ok(self.cache.insert(key, block, parts))
     }
 
     /// Appends codes from their rows, until the block has `bytes`. Returns the first id that it has not read.

@@ -10,6 +10,7 @@
 //! the vector scaled to length 1. Codes are stored, so they must not change.
 
 use std::f64::consts::PI;
+use std::slice::ChunksExact;
 
 use bytes::BufMut;
 use multiversion::multiversion;
@@ -232,7 +233,6 @@ impl Probe {
 
 #[multiversion(targets("x86_64+avx512f+avx512bw+avx512vl+avx512vpopcntdq", "x86_64+avx2+popcnt"))]
 fn put_bounds(probe: &Probe, codes: &[u8], out: &mut Vec<f64>) {
-    let float = |code: &[u8], nth: usize| f64::from(f32::from_le_bytes(code.as_chunks().0[nth]));
     let codes = codes.chunks_exact(probe.field.code_bytes());
     out.reserve(codes.len());
     match &probe.code {
@@ -252,17 +252,40 @@ fn put_bounds(probe: &Probe, codes: &[u8], out: &mut Vec<f64>) {
                 out.push(probe.bound(length, f64::from(product) * step * own_step + lost));
             }
         }
-        Code::Signs { signs, cosines } => {
-            for code in codes {
-                let mut differing = 0u32;
-                for (own, query) in code[4..].as_chunks().0.iter().zip(signs) {
-                    differing = differing.wrapping_add((u64::from_le_bytes(*own) ^ query).count_ones());
-                }
-                let length = float(code, 0);
-                out.push(probe.bound(length, probe.length * length * cosines[differing as usize]));
+        // With a known length, the loop over the words is unrolled.
+        Code::Signs { signs, cosines } => match signs.len() {
+            2 => put_sign_bounds::<2>(probe, (signs, cosines), codes, out),
+            4 => put_sign_bounds::<4>(probe, (signs, cosines), codes, out),
+            _ => put_sign_bounds::<8>(probe, (signs, cosines), codes, out),
+        },
+    }
+}
+
+/// The number of words of signs is a multiple of `WORDS`.
+#[inline(always)]
+fn put_sign_bounds<const WORDS: usize>(
+    probe: &Probe,
+    (signs, cosines): (&[u64], &[f64]),
+    codes: ChunksExact<'_, u8>,
+    out: &mut Vec<f64>,
+) {
+    let signs = signs.as_chunks::<WORDS>().0;
+    for code in codes {
+        let mut differing = 0u64;
+        for (own, query) in code[4..].as_chunks().0.as_chunks::<WORDS>().0.iter().zip(signs) {
+            for word in 0..WORDS {
+                differing =
+                    differing.wrapping_add((u64::from_le_bytes(own[word]) ^ query[word]).count_ones().into());
             }
         }
+        let length = float(code, 0);
+        out.push(probe.bound(length, probe.length * length * cosines[differing as usize]));
     }
+}
+
+#[inline(always)]
+fn float(code: &[u8], nth: usize) -> f64 {
+    f32::from_le_bytes(code.as_chunks().0[nth]).into()
 }
 
 #[cfg(test)]

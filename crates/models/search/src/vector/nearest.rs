@@ -6,13 +6,15 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Probe;
-use crate::cache::among;
+use crate::cache::{among, places};
 use crate::index::Index;
 use crate::rows::{Id, VECTOR, name};
 use crate::value::Value;
 
 /// Scanning so many bytes of codes takes about as long as reading a row.
-const BYTES_PER_ROW: usize = 8192;
+const BYTES_PER_ROW: usize = 4096;
+/// What a code costs besides its bytes.
+const BYTES_PER_CODE: usize = 128;
 /// The longest shortlist.
 const SHORTLIST_MAX: usize = 1 << 18;
 
@@ -172,19 +174,24 @@ impl Index<'_> {
         mut take: impl FnMut(Id, f64) -> Result<f64, EngineError>,
     ) -> Result<(), EngineError> {
         let code_bytes = probe.field.code_bytes();
-        let (mut bounds, mut picked) = (Vec::new(), Vec::new());
+        let (mut bounds, mut picked, mut codes) = (Vec::new(), Vec::new(), Vec::new());
+        // If the view has a budget, it is better to fail now than halfway.
+        let count = candidates.map_or(self.totals.documents as usize, <[Id]>::len);
+        self.view
+            .charge((count * (code_bytes + BYTES_PER_CODE) / BYTES_PER_ROW) as u64)?;
         let is_needed = |ids| candidates.is_none_or(|candidates| !among(candidates, ids).is_empty());
         self.for_each_block(probe, is_needed, |block| {
             bounds.clear();
             picked.clear();
+            codes.clear();
             let ids = match (candidates, block.ids.first().zip(block.ids.last())) {
                 (Some(candidates), Some((first, last))) => {
-                    for id in &candidates[among(candidates, *first..last + 1)] {
-                        let start = block.ids.partition_point(|own| own < id);
-                        let end = start + block.ids[start..].iter().take_while(|own| *own == id).count();
-                        probe.put_bounds(&block.values[start * code_bytes..end * code_bytes], &mut bounds);
-                        picked.resize(bounds.len(), *id);
+                    // Copying the codes first lets the processor fetch several at a time.
+                    for at in places(&block.ids, &candidates[among(candidates, *first..last + 1)]) {
+                        codes.extend_from_slice(&block.values[at * code_bytes..][..code_bytes]);
+                        picked.push(block.ids[at]);
                     }
+                    probe.put_bounds(&codes, &mut bounds);
                     &picked
                 }
                 _ => {
@@ -192,8 +199,7 @@ impl Index<'_> {
                     &block.ids
                 }
             };
-            self.view
-                .charge((1 + bounds.len() * code_bytes / BYTES_PER_ROW) as u64)?;
+            self.view.charge(1)?;
             let mut at = 0;
             while let Some(skipped) = bounds[at..].iter().position(|bound| *bound <= limit) {
                 at += skipped;
