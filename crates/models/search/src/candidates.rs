@@ -67,7 +67,7 @@ impl Planner<'_> {
             Node::Item(name, scope) => {
                 is_exact = scope.is_none();
                 match index.counted.borrow().get(name) {
-                    Some(counted) => ids.extend(counted.iter().take(limit + 1)),
+                    Some(counted) => ids.extend_from_slice(&counted[..counted.len().min(limit + 1)]),
                     None => index.postings(name, take)?,
                 }
             }
@@ -109,19 +109,26 @@ impl Planner<'_> {
             }
         }
         self.rows_left = self.rows_left.saturating_sub(ids.len());
-        Ok((ids.len() <= limit).then(|| sorted(ids, is_exact)))
+        Ok((ids.len() <= limit).then(|| match node {
+            Node::Item(..) => Candidates { ids, is_exact },
+            _ => sorted(ids, is_exact),
+        }))
     }
 
     fn union(&mut self, parts: &[Node], limit: usize) -> Found {
-        let (mut ids, mut is_exact) = (Vec::new(), true);
+        let (mut ids, mut is_exact, mut lists) = (Vec::new(), true, 0);
         for part in parts {
             let Some(found) = self.find(part, limit - ids.len())? else {
                 return Ok(None);
             };
             is_exact &= found.is_exact;
+            lists += usize::from(!found.ids.is_empty());
             ids.extend(found.ids);
         }
-        Ok(Some(sorted(ids, is_exact)))
+        Ok(Some(match lists {
+            0 | 1 => Candidates { ids, is_exact },
+            _ => sorted(ids, is_exact),
+        }))
     }
 
     /// Begins with a part that has few postings, and narrows that by the others where it pays.

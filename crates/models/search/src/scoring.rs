@@ -118,7 +118,9 @@ impl Index<'_> {
                     let (mut ids, mut count) = (Vec::new(), 0);
                     self.postings(name, |id| {
                         count += 1;
-                        ids.extend((count <= room).then_some(id));
+                        if count <= room {
+                            ids.push(id);
+                        }
                         true
                     })?;
                     statistics.items.insert(name.clone(), count as u64);

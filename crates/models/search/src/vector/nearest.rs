@@ -174,7 +174,7 @@ impl Index<'_> {
         mut take: impl FnMut(Id, f64) -> Result<f64, EngineError>,
     ) -> Result<(), EngineError> {
         let code_bytes = probe.field.code_bytes();
-        let (mut bounds, mut picked, mut codes) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut bounds, mut picked) = (Vec::new(), Vec::new());
         // If the view has a budget, it is better to fail now than halfway.
         let count = candidates.map_or(self.totals.documents as usize, <[Id]>::len);
         self.view
@@ -183,15 +183,18 @@ impl Index<'_> {
         self.for_each_block(probe, is_needed, |block| {
             bounds.clear();
             picked.clear();
-            codes.clear();
             let ids = match (candidates, block.ids.first().zip(block.ids.last())) {
                 (Some(candidates), Some((first, last))) => {
-                    // Copying the codes first lets the processor fetch several at a time.
-                    for at in places(&block.ids, &candidates[among(candidates, *first..last + 1)]) {
-                        codes.extend_from_slice(&block.values[at * code_bytes..][..code_bytes]);
-                        picked.push(block.ids[at]);
-                    }
-                    probe.put_bounds(&codes, &mut bounds);
+                    let own = Vec::from_iter(places(
+                        &block.ids,
+                        &candidates[among(candidates, *first..last + 1)],
+                    ));
+                    let codes = own
+                        .iter()
+                        .map(|at| &block.values[at * code_bytes..][..code_bytes]);
+                    codes.clone().for_each(prefetch);
+                    codes.for_each(|code| probe.put_bounds(code, &mut bounds));
+                    picked.extend(own.iter().map(|at| block.ids[*at]));
                     &picked
                 }
                 _ => {
@@ -215,4 +218,9 @@ impl Index<'_> {
             Ok(())
         })
     }
+}
+
+/// Reads a byte of each cache line. Nothing waits for these reads, so the processor fetches many lines at a time.
+fn prefetch(bytes: &[u8]) {
+    std::hint::black_box(bytes.iter().step_by(64).fold(0, |all, byte| all | byte));
 }
