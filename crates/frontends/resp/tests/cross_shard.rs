@@ -344,8 +344,16 @@ fn every_write_keeps_the_order_that_it_declares() {
 fn what_can_add_an_element_announces_work_and_the_manual_lists_it() {
     let mut names = BTreeSet::new();
     for spec in writes() {
-        let is_on_records =
-            ["string", "bitmap", "hash", "hyperloglog", "json", "bloom"].contains(&spec.group);
+        let is_on_records = [
+            "string",
+            "bitmap",
+            "hash",
+            "hyperloglog",
+            "json",
+            "bloom",
+            "search",
+        ]
+        .contains(&spec.group);
         if spec.order == PipelineRole::Announces {
             names.extend(spec.name.split('|').next().map(str::to_uppercase));
         } else {

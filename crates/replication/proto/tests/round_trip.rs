@@ -356,7 +356,6 @@ fn conversions_need_version_11() {
             &[100, 2, 1, 1, b'd'][..],
         ),
         (Op::CountKeys, &[104]),
-        (Op::IndexStep { fills: true }, &[105, 1]),
         (Op::Convert { database: 3, key }, &[101, 3, 1, b'k']),
     ] {
         let mut command = Command::new(5, None, op);
@@ -365,6 +364,15 @@ fn conversions_need_version_11() {
         assert_eq!((bytes[0], &bytes[11..]), (11, end));
         assert_eq!(Command::decode(&bytes).unwrap(), command);
     }
+}
+
+#[test]
+fn a_step_of_an_index_needs_version_23() {
+    let mut command = Command::new(5, None, Op::IndexStep { fills: true });
+    command.behind_ms = Some(0);
+    let bytes = command.encode_to_bytes();
+    assert_eq!((bytes[0], &bytes[11..]), (23, &[105, 1][..]));
+    assert_eq!(Command::decode(&bytes).unwrap(), command);
 }
 
 #[test]

@@ -224,7 +224,8 @@ impl Probe {
         };
         // Beyond this range, lengths and distances overflow.
         if bound.abs() < f64::from(f32::MAX) {
-            bound
+            // A tiny distance is rounded to 0.
+            bound - f64::from(f32::MIN_POSITIVE)
         } else {
             f64::NEG_INFINITY
         }
