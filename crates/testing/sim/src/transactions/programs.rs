@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_client_core::resp::Reply;
+use quorate_model_redis::backup::is_index;
 use quorate_proto::{Content, Record, decode_moment};
 
 use super::client::Client;
@@ -191,6 +192,7 @@ async fn records(client: &mut Client) -> Option<Vec<Record>> {
                 .ask(words(&format!("quorate backup page {slot} {view} {page}")))
                 .await?
             {
+                Reply::Bulk(page) if is_index(&page) => {}
                 Reply::Bulk(page) => records.extend(Record::decode_all(page.into()).flatten()),
                 Reply::Simple(_) => break,
                 _ => return None,

@@ -243,8 +243,9 @@ fn every_command_is_tried() {
         lines().flat_map(commands_of).map(|command| command[0].clone()),
     );
     tried.extend(OF_THE_SERVER.split(' ').map(String::from));
-    let missing = Vec::from_iter(listed.iter().filter(|name| !tried.contains(**name)));
-    assert!(missing.is_empty(), "commands.txt lacks {missing:?}");
     // The simulator shows a text up to its first underscore, so a missing EVAL_RO shows only in the count.
+    let is_tried = |name: &str| tried.iter().any(|own| own.split('_').next() == Some(name));
+    let missing = Vec::from_iter(listed.iter().filter(|name| !is_tried(name)));
+    assert!(missing.is_empty(), "commands.txt lacks {missing:?}");
     assert_eq!(tried.len(), listed.len());
 }
