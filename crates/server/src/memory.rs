@@ -76,7 +76,7 @@ pub(crate) fn account(directory: &Path) -> Arc<Account> {
     )
 }
 
-/// The most that the postings and codes take. Only a node with such indexes uses any of it.
+/// The most that queries cache of search indexes. Only a node with indexes uses any of it.
 pub(crate) fn for_index_cache() -> usize {
     (usable_bytes() / 10) as usize
 }

@@ -29,7 +29,7 @@ pub struct StoreOptions {
     pub durable_every_bytes: u64,
     /// The memory that this store can afford for one write. Entries get the least of all stores (A13).
     pub budget_bytes: u64,
-    /// The memory for the short codes of the vectors in search indexes.
+    /// The memory for what queries cache of search indexes.
     pub index_cache_bytes: usize,
     /// A job that applies entries keeps this many bytes of rows in memory, and as many of answers. More go to disk (A14).
     pub spill_from_bytes: usize,

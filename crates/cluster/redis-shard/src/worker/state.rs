@@ -32,7 +32,7 @@ pub(crate) struct Worker {
     pub(crate) long_replies: LongReplies,
     /// The engine snapshots from which a KEYS reads its pages.
     pub(crate) listings: Listings,
-    /// The short codes of the vectors in search indexes. All workers share them.
+    /// What queries cache of search indexes. All workers share it.
     pub(crate) index_cache: Arc<quorate_model_search::IndexCache>,
     /// The messages of the entries that are being applied. They are sent once those are written to the engine.
     pub(crate) outbox: Outbox,

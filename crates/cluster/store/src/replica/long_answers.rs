@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_model_common::txn::Spilling;
-use quorate_proto::{Answer, Outcome, decode_answer, encode_answer};
+use quorate_proto::{Answer, Outcome, UnknownReason, decode_answer, encode_answer};
 use quorate_storage::engine::{EngineError, Spill};
 use quorate_storage::{ShardId, claims};
 
@@ -20,6 +20,7 @@ use crate::host::Host;
 use crate::pending::deadline::Deadline;
 use crate::pending::jobs::{Awaited, JobKind, Wake};
 use crate::pending::waiters::Waiter;
+use crate::pending::waiting::Timeouts;
 
 /// An answer is long from this part (1/n) of the size at which a job spills. An entry has at most 128 answers.
 const LONG_PART: usize = 128;
@@ -122,6 +123,19 @@ impl SpilledAnswers {
         let first = self.waiting.pop_front().map(|(to, _)| to);
         self.read_next(host);
         Ok(first.zip(answer))
+    }
+
+    /// Renews the deadlines while the disk makes progress, and ends the writes whose time is over (O5). Their answers are still
+    /// read, and then dropped.
+    pub(crate) fn tick(&mut self, host: &mut Host, timeouts: Timeouts) {
+        for ((_, waiter, deadline), _) in &mut self.waiting {
+            host.renew(waiter, deadline, timeouts.running_us, timeouts.now_us);
+            if timeouts.has_passed(*deadline) {
+                *deadline = Deadline::NEVER;
+                let waiter = std::mem::replace(waiter, Waiter::None);
+                host.answer(waiter, Outcome::Unknown(UnknownReason::Timeout));
+            }
+        }
     }
 
     fn read_next(&mut self, host: &mut Host) {

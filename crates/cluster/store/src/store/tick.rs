@@ -77,6 +77,8 @@ impl Store {
             }
             self.shards[replica_index].mark_dirty(&mut self.host);
         }
+        let timeouts = self.host.timeouts(times);
+        self.spilled_answers.tick(&mut self.host, timeouts);
         let archived_ms = self.archived_ms();
         self.archived_logs.tick(&mut self.host, archived_ms)?;
         self.merge_decisions().end_replaced();
