@@ -114,8 +114,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         suite: "search",
         check: "assertion",
         file: "crates/models/search/src/define.rs",
-        original: "changed.try_for_each(|index| index.check_readable(`readable`))?;",
-        replacement: "&[Bytes::new()]",
+        original: "changed.try_for_each(|index| `index.check_readable(readable)`)?;",
+        replacement: "Ok::<(), Refusal>(())",
     },
     Mutant {
         area: "search",
