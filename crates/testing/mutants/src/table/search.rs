@@ -35,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         check: BUILT_ANEW,
         file: "crates/models/search/src/indexer.rs",
         original: "(Some(old), None) => `self.write(old.name, false)`,",
-        replacement: "drop(old)",
+        replacement: "_ = old",
     },
     Mutant {
         area: "search",
