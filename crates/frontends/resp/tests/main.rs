@@ -28,3 +28,4 @@ mod session_streams;
 mod stale_reads;
 mod tracking;
 mod unblocking;
+mod upgrades;

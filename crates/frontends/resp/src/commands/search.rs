@@ -13,7 +13,7 @@ use quorate_model_redis::commands::spec::Internal;
 use quorate_model_redis::request::{self, Access, Work};
 use quorate_model_redis::slot_of;
 use quorate_model_search::{Cursors, Dropping, Fetched, Gather, Output, Page, Refusal, Request, Step};
-use quorate_proto::{Answer, Feature, ForwardBody, Op, Query, Reply, SearchQuery, Token};
+use quorate_proto::{Answer, ForwardBody, Op, Query, Reply, SearchQuery, Token};
 use quorate_store::ClientOutcome;
 
 use super::multi_step::outcomes::Outcomes;
@@ -60,8 +60,8 @@ impl Default for SearchCursors {
 
 /// Sends a command outside of a transaction.
 pub(crate) fn send(ctx: &mut CommandContext<'_>, spec: &CommandSpec, args: &Args) -> Handled {
-    if !ctx.node.knows(Feature::Search) {
-        return ctx.reply_error(quorate_model_redis::commands::NEEDS_UPGRADE.as_bytes());
+    if let Err(text) = spec.check_version(ctx.node.cluster_version) {
+        return ctx.reply_error(&text);
     }
     if ctx.routing().database > 0 {
         return ctx.reply_error(ONLY_DATABASE_0.as_bytes());
@@ -153,11 +153,11 @@ struct Search {
     gather: Gather,
     goal: Goal,
     phase: Phase,
-    /// Names the shards' latest snapshots.
+    /// The id of the snapshots that the shards have taken last for this command.
     listing: u64,
-    /// Whether the shards may still hold those.
+    /// Whether the shards may still hold those snapshots.
     has_snapshots: bool,
-    /// While they are told to drop them: what follows.
+    /// Set during the round that tells the shards to drop their snapshots: what the command does after that round.
     after_closing: Option<Next>,
     /// The messages of the round so far. `None` also stands for a snapshot that is gone.
     answers: Vec<Option<Bytes>>,
@@ -257,7 +257,7 @@ impl Search {
             self.reply.take(),
             &self.goal,
         ) {
-            // FT.DROPINDEX has words of its own for this.
+            // The index does not exist. FT.DROPINDEX has its own error text for that, so let it reply.
             (Phase::Gathering, Some((_, reply)), Goal::Delete(..)) if is_missing(&reply) => {
                 return self.drop_index(node);
             }

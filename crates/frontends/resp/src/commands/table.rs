@@ -74,6 +74,15 @@ impl Deref for CommandSpec {
 }
 
 impl CommandSpec {
+    /// Refuses a command that a node of this cluster version may not know. In a log entry, such a replica would refuse it while
+    /// the others run it. The error is the text of the reply.
+    pub(crate) fn check_version(&self, cluster_version: u16) -> Result<(), Text> {
+        match self.added.is_newer_than(cluster_version) {
+            true => Err(commands::NEEDS_UPGRADE.into()),
+            false => Ok(()),
+        }
+    }
+
     fn new(command: &Command<Handler>, all: &[Command<Handler>]) -> Self {
         let access = if command.has_flag("write") || command.name == "exec" {
             Access::Write
@@ -270,13 +279,6 @@ mod tests {
                 spec.added,
                 commands::spec::Addition::First,
                 "{} names no addition",
-                spec.name
-            );
-            // A replica that does not know a command would refuse it while the others run it. Those of search are never logged.
-            assert!(
-                spec.added.version() <= quorate_proto::CLUSTER_VERSION_MIN
-                    || matches!(spec.route, commands::spec::Route::ToIndexes),
-                "{} must be refused until the cluster has switched",
                 spec.name
             );
         }

@@ -337,6 +337,7 @@ fn add_to_transaction(
     args: &Args,
 ) -> Result<(), Text> {
     let spec = spec.map_err(Text::clone)?;
+    spec.check_version(ctx.node.cluster_version)?;
     check_slot(ctx, spec, args)?;
     let queued = prepare_for_exec(ctx, spec, args)?;
     let changes_user = logs_in_as_other(spec, args, ctx.client().auth.user_name());

@@ -173,9 +173,8 @@ pub const NEEDS_UPGRADE: &str =
 /// Whether a command must be refused, because nodes of this cluster version may not know it.
 pub(crate) fn is_newer_than(cluster_version: u16, args: &[Bytes]) -> bool {
     cluster_version < quorate_proto::CLUSTER_VERSION_MAX
-        && (args.first().and_then(|name| find(name))).is_some_and(|spec| {
-            spec.added.version() > cluster_version.max(quorate_proto::CLUSTER_VERSION_MIN)
-        })
+        && (args.first().and_then(|name| find(name)))
+            .is_some_and(|spec| spec.added.is_newer_than(cluster_version))
 }
 
 /// Whether a command must not run in a request that is served as a read. As in Redis, a read-only script cannot even call

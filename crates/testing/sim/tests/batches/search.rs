@@ -237,13 +237,15 @@ fn search_waits_for_the_end_of_an_upgrade(seed: u64) -> Played {
     let cases = [
         ("ft.create i schema n numeric", "ERR this command works once…"),
         ("ft.search i *", "ERR this command works once…"),
-        (
-            "multi; ft.create i schema n numeric; exec",
-            "[ERR this command works once…",
-        ),
+        ("multi; ft.create i schema n numeric; exec", "EXECABORT…"),
         (
             "eval return~redis.pcall('ft.create','i','schema','n','numeric') 0",
             "ERR this command works once…",
+        ),
+        ("select 1; multi; set a 1; ft._list; exec", "EXECABORT…"),
+        (
+            "quorate mode cluster; multi; set a 1; ft._list; exec",
+            "EXECABORT…",
         ),
         ("acl setuser u +@search", "ERR a rule names a command…"),
     ];

@@ -43,6 +43,12 @@ pub enum Addition {
 }
 
 impl Addition {
+    /// Whether a node of a cluster with this version may not know its commands.
+    #[must_use]
+    pub fn is_newer_than(self, cluster_version: u16) -> bool {
+        self.version() > cluster_version.max(quorate_proto::CLUSTER_VERSION_MIN)
+    }
+
     /// The cluster version that brought it.
     #[must_use]
     pub const fn version(self) -> u16 {
