@@ -37,7 +37,7 @@ pub(crate) struct Block {
     pub(crate) ids: Vec<Id>,
     pub(crate) values: Vec<u8>,
     fingerprint: u128,
-    /// Those that have documents, in order.
+    /// The slots or groups of slots that had documents when the block was read, in order, each with its fingerprint.
     parts: Vec<Part>,
 }
 

@@ -175,18 +175,22 @@ impl CatalogRows {
 }
 
 impl Listed {
-    /// Even a count or a score tells of the documents, so a user needs the right to read all that the index may have (IX5).
-    /// `readable` are the prefixes for which it has that.
     pub(crate) fn check_readable(&self, readable: &[Bytes]) -> Result<(), Refusal> {
-        let is_readable = |prefix: &Bytes| readable.iter().any(|own| prefix.starts_with(own));
-        if !self.prefixes.iter().all(is_readable) {
-            refuse!(
-                "NOPERM this user lacks permissions for some keys with the prefixes of the index {}",
-                shown(&self.name)
-            );
-        }
-        Ok(())
+        check_readable(&self.name, &self.prefixes, readable)
     }
+}
+
+/// Even a count or a score tells of the documents, so a user needs the right to read all keys with the `prefixes` of an index
+/// (IX5). `readable` are the prefixes for which it has that right.
+pub(crate) fn check_readable(index: &[u8], prefixes: &[Bytes], readable: &[Bytes]) -> Result<(), Refusal> {
+    let is_readable = |prefix: &Bytes| readable.iter().any(|own| prefix.starts_with(own));
+    if !prefixes.iter().all(is_readable) {
+        refuse!(
+            "NOPERM this user lacks permissions for some keys with the prefixes of the index {}",
+            shown(index)
+        );
+    }
+    Ok(())
 }
 
 impl Catalog {

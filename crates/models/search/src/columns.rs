@@ -9,8 +9,7 @@ use crate::cache::{Block, among, places};
 use crate::entry::Entry;
 use crate::index::Index;
 use crate::number::sortable;
-use crate::postings::split;
-use crate::rows::{ENTRY, Id, NUMBER, hash, ids_of, name};
+use crate::rows::{ENTRY, Id, NUMBER, hash, ids_of, name, split};
 use crate::totals::group_of;
 
 /// A field is cached for queries whose candidates are at least this share (1/n) of the documents.

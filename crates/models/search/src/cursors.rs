@@ -11,6 +11,7 @@ use quorate_proto::Reply;
 
 use crate::aggregate::Page;
 use crate::args::Args;
+use crate::catalog::check_readable;
 use crate::error::{Refusal, refuse, shown};
 use crate::rounds::Request;
 
@@ -77,6 +78,7 @@ impl Cursors {
         let words = Vec::from_iter(request.words.iter().map(|word| Bytes::copy_from_slice(word)));
         let bytes = words
             .iter()
+            .chain(&page.prefixes)
             .chain(&page.rows)
             .map(|text| ROW_BYTES + text.len())
             .sum::<usize>();
@@ -126,6 +128,7 @@ impl Cursors {
         if !is_read {
             return Ok(Fetched::Reply(Reply::of(|reply| reply.ok())));
         }
+        check_readable(&cursor.page.index, &cursor.page.prefixes, &asked.readable)?;
         cursor.page.paging.set_rows(count.unwrap_or(0));
         cursor.request.is_resp3 = asked.is_resp3;
         let Some(mut request) = cursor.request.after(&cursor.page) else {

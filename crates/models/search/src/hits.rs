@@ -11,7 +11,7 @@ use crate::index::Index;
 use crate::number::{float, rounded};
 use crate::plan::KEY;
 use crate::schema::{Kind, Schema, Source};
-use crate::value::Value;
+use crate::value::{Value, json_array};
 
 #[derive(Debug)]
 pub(crate) struct Hits {
@@ -148,7 +148,7 @@ impl Hits {
                 .filter(|(_, values)| !values.is_empty())
             {
                 let value = match Value::first_of(source, &values) {
-                    _ if self.has_arrays => Some([b"[", &values.join(&b',')[..], b"]"].concat().into()),
+                    _ if self.has_arrays => Some(json_array(&values)),
                     Value::Number(number) => {
                         Some(plain(&values[0]).unwrap_or_else(|| rounded(number).into()))
                     }

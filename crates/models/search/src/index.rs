@@ -19,7 +19,7 @@ use crate::cache::{Block, IndexCache, Key};
 use crate::entry::Entry;
 use crate::indexer::reindex;
 use crate::keyspace::Shard;
-use crate::rows::{DEADLINE, ENTRY, GROUP_TOTALS, Id, Rows, SLOT_TOTALS, ids_of};
+use crate::rows::{DEADLINE, ENTRY, GROUP_TOTALS, Id, Rows, SLOT_TOTALS, ids_of, split};
 use crate::schema::Schema;
 use crate::totals::{self, Totals};
 
@@ -60,11 +60,7 @@ impl<'a> Index<'a> {
         let (rows, own_ids, mut due) = (Rows::new(shard.space, id), ids_of(&shard.slots), Vec::new());
         let end = rows.at(&[&[DEADLINE][..], &now_ms.saturating_add(1).to_be_bytes()].concat());
         overlay.visit(&rows.at(&[DEADLINE]), &end, &mut |row, _| {
-            due.extend(
-                Rows::split(row)
-                    .map(|(_, id)| id)
-                    .filter(|id| own_ids.contains(id)),
-            );
+            due.extend(Some(split(row)?.1).filter(|id| own_ids.contains(id)));
             Ok(due.len() <= EXPIRED_MAX)
         })?;
         if due.len() > EXPIRED_MAX {
@@ -143,12 +139,11 @@ impl<'a> Index<'a> {
     pub(crate) fn entries(&self, from: Id) -> impl Iterator<Item = Result<(Id, Bytes), EngineError>> {
         let [start, end] =
             [from.max(self.own_ids.start), self.own_ids.end].map(|id| self.rows.of(&[ENTRY], id));
-        self.view.scan(&start, &end).filter_map(|pair| match pair {
-            Ok((row, entry)) => Rows::split(&row)
-                .filter(|(_, id)| self.is_visible(*id))
-                .map(|(_, id)| Ok((id, entry))),
-            Err(error) => Some(Err(error)),
-        })
+        let entries = self
+            .view
+            .scan(&start, &end)
+            .map(|pair| pair.and_then(|(row, entry)| Ok((split(&row)?.1, entry))));
+        entries.filter(|found| found.as_ref().map_or(true, |(id, _)| self.is_visible(*id)))
     }
 }
 

@@ -157,6 +157,19 @@ pub(crate) fn reindex(
     Ok(work)
 }
 
+/// Removes all rows of a document, but leaves the totals as they are.
+pub(crate) fn unindex(txn: &mut Txn<'_>, rows: Rows, id: Id, entry: &Entry<'_>) {
+    txn.delete(rows.of(&[ENTRY], id));
+    let vectors = Vec::new();
+    Writer {
+        txn,
+        rows,
+        id,
+        vectors,
+    }
+    .replace(entry.items(), std::iter::empty());
+}
+
 /// Writes the rows that follow from the items of one document.
 struct Writer<'t, 'v> {
     txn: &'t mut Txn<'v>,

@@ -16,7 +16,7 @@ pub(crate) struct Matcher<'a> {
     index: &'a Index<'a>,
     query: &'a Query,
     scorer: Option<Scorer<'a>>,
-    /// Those of [`Query::distances`], for the last document.
+    /// The vector distances of the document that was tested last, one for each name in [`Query::distances`].
     pub(crate) distances: Vec<Option<f64>>,
     /// How far apart the words of the last document are.
     spread: f64,

@@ -58,6 +58,8 @@ pub(crate) enum Origin {
     Text(Vec<u8>),
     /// The document, with the place in [`Plan::identifiers`].
     Document(usize),
+    /// Like `Document`, but a JSON array of all that the path matches, where that has only the first.
+    Matches(usize),
     /// All fields of a hash, as a list of names and values.
     Fields,
     /// A stage.
@@ -178,7 +180,11 @@ impl Plan {
             )));
         }
         builder.plan.from = resume.map_or(0, |resume| resume.from);
+        if options.syntax.dialect >= 3 && schema.source == Source::Json && !builder.is_grouped {
+            builder.show_all_matches()?;
+        }
         let table = Table {
+            prefixes: schema.prefixes.clone(),
             named: builder.named,
             fields: builder.fields,
             paging,
@@ -364,6 +370,16 @@ impl<'a> Builder<'a> {
             },
         };
         self.name(property.alias.cloned().unwrap_or(name), column);
+        Ok(())
+    }
+
+    /// From the third dialect on, the reply has all matches of a JSON path. The steps still compute with the first.
+    fn show_all_matches(&mut self) -> Result<(), Refusal> {
+        for at in 0..self.named.len() {
+            if let Origin::Document(path) = self.plan.columns[self.named[at].1] {
+                self.named[at].1 = self.add(Origin::Matches(path))?;
+            }
+        }
         Ok(())
     }
 

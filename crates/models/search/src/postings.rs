@@ -3,13 +3,12 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use quorate_model_common::layout::malformed;
 use quorate_storage::engine::EngineError;
 
 use crate::cache::{Block, Key, Part};
 use crate::index::Index;
 use crate::query::Pattern;
-use crate::rows::{Id, Rows, end_of, hash, ids_of, kept_part, whole_name};
+use crate::rows::{Id, end_of, hash, ids_of, kept_part, split, whole_name};
 use crate::totals::group_of;
 
 /// After so many postings of a word that does not fit a pattern, it is quicker to seek the next word.
@@ -83,7 +82,7 @@ impl Index<'_> {
             .visit(&start, &end, &mut |row, _| Ok(take(split(row)?.1)))
     }
 
-    /// Like [`Self::postings`], for a range of rows. `take` also gets the [body](Rows::split) of each.
+    /// Like [`Self::postings`], for a range of rows. `take` also gets the [body](split) of each.
     pub(crate) fn postings_between(
         &self,
         start: &[u8],
@@ -125,9 +124,4 @@ impl Index<'_> {
         }
         Ok(())
     }
-}
-
-/// The [body](Rows::split) of a posting, and its document.
-pub(crate) fn split(row: &[u8]) -> Result<(&[u8], Id), EngineError> {
-    Rows::split(row).ok_or_else(|| malformed("posting of a search index"))
 }

@@ -27,8 +27,9 @@
 use std::ops::Range;
 
 use quorate_model_common::Space;
-use quorate_model_common::layout::{HEADER_BYTES, prefix_of};
-use quorate_request::slot_of;
+use quorate_model_common::layout::{HEADER_BYTES, malformed, prefix_of};
+use quorate_request::{end_of_prefix, slot_of};
+use quorate_storage::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
 /// First byte of a row of an index.
@@ -113,17 +114,22 @@ pub(crate) fn kept_part(name: &[u8]) -> &[u8] {
             .count()]
 }
 
-/// The name in the [body](Rows::split) of a posting of a word, stem or tag; `None` if it was cut.
+/// The name in the [body](split) of a posting of a word, stem or tag; `None` if it was cut.
 pub(crate) fn whole_name(body: &[u8]) -> Option<&[u8]> {
     let name = kept_part(body);
     (body.len() == name.len() + 1).then_some(name)
 }
 
-/// The least key that is greater than all keys with this prefix, which has a byte other than 0xff.
+/// The end of the range of the rows with this prefix.
 pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix[..=prefix.iter().rposition(|byte| *byte != u8::MAX).unwrap_or(0)].to_vec();
-    *end.last_mut().expect("a byte was kept") += 1;
-    end
+    end_of_prefix(prefix).expect("the key of a row begins with its kind")
+}
+
+/// The *body* of a document's row, which is all between the prefix and the id, and that id.
+pub(crate) fn split(row: &[u8]) -> Result<(&[u8], Id), EngineError> {
+    let parts = row.get(PREFIX_BYTES..).and_then(<[u8]>::split_last_chunk);
+    let (body, id) = parts.ok_or_else(|| malformed("row of a search index"))?;
+    Ok((body, Id::from_be_bytes(*id)))
 }
 
 /// Makes the keys of the rows of one index.
@@ -157,12 +163,6 @@ impl Rows {
             kept if kept.len() == name.len() => [&self.0, name, &[0], &id].concat(),
             kept => [&self.0, kept, &CUT, &hash(name).to_be_bytes(), &id].concat(),
         }
-    }
-
-    /// The *body* of a document's row, which is all between the prefix and the id, and that id.
-    pub(crate) fn split(row: &[u8]) -> Option<(&[u8], Id)> {
-        let (body, id) = row.get(PREFIX_BYTES..)?.split_last_chunk()?;
-        Some((body, Id::from_be_bytes(*id)))
     }
 
     pub(crate) fn totals(&self, kind: u8, slot: u16) -> Vec<u8> {

@@ -15,7 +15,7 @@ use crate::plan::{Origin, Plan};
 use crate::query::{Knn, Node};
 use crate::rows::{ENTRY, Id};
 use crate::scoring::{Scorer, Statistics};
-use crate::value::Value;
+use crate::value::{Value, json_array};
 
 /// The most neighbors that KNN finds.
 const NEIGHBORS_MAX: usize = 100_000;
@@ -188,6 +188,9 @@ impl Selection<'_> {
                 Origin::Document(at) => document
                     .as_ref()
                     .map(|document| Value::first_of(source, &document.values[*at])),
+                Origin::Matches(at) => (document.as_ref().map(|document| &document.values[*at]))
+                    .filter(|matches| !matches.is_empty())
+                    .map(|matches| Value::Text(json_array(matches))),
                 Origin::Fields => {
                     let fields = keyspace.fields(index.view, entry.key, index.now_ms, bytes_max)?;
                     Some(Value::List(

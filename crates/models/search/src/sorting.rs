@@ -6,8 +6,7 @@ use quorate_storage::engine::EngineError;
 use crate::candidates::{CANDIDATES_MAX, POSTINGS_PER_ENTRY};
 use crate::entry::Entry;
 use crate::index::Index;
-use crate::postings::split;
-use crate::rows::{Id, NUMBER, SORT_KEY, end_of, name};
+use crate::rows::{Id, NUMBER, SORT_KEY, end_of, name, split};
 
 /// The first rows in the order of a numeric field.
 #[derive(Clone, Copy, Debug)]

@@ -15,10 +15,12 @@ use quorate_storage::engine::{EngineError, View};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{CatalogRows, stored_schema};
-use crate::indexer::reindex;
+use crate::entry::Entry;
+use crate::indexer::{reindex, unindex};
 use crate::keyspace::Shard;
 use crate::rounds::{decode, encode};
-use crate::rows::{Rows, end_of, slot_of_row};
+use crate::rows::{ENTRY, Rows, end_of, ids_of, split};
+use crate::totals;
 
 /// The rows that one step reads and writes, apart from its last document. It is part of what the step's log entry means.
 pub const STEP_ROWS: usize = 8192;
@@ -31,7 +33,7 @@ const PAGE_KEYS: usize = 64;
 pub(crate) enum Task {
     /// From this position among the keys.
     Fill(Bytes),
-    /// From this row of the index, without its prefix.
+    /// From this entry of the index, without its prefix.
     Remove(Bytes),
 }
 
@@ -142,7 +144,8 @@ fn fill(
 
 /// Returns where to continue, unless no row is left.
 ///
-/// The rows of other shards in the same space are passed over and not counted, since each store has different ones.
+/// It goes through the documents' entries, which name all their other rows. A shard's entries are one range, while its postings
+/// lie between those of the shards that share its space.
 fn remove(
     txn: &mut Txn<'_>,
     shard: &Shard<'_>,
@@ -150,21 +153,25 @@ fn remove(
     from: &[u8],
     rows_left: &mut usize,
 ) -> Result<Option<Bytes>, EngineError> {
-    let rows = Rows::new(shard.space, index);
-    let (mut own, mut next) = (Vec::new(), None);
-    txn.visit(&rows.at(from), &end_of(&rows.at(&[])), &mut |row, value| {
-        if !slot_of_row(row).is_some_and(|slot| shard.slots.contains(&slot)) {
-            return Ok(true);
-        }
+    let (rows, ids) = (Rows::new(shard.space, index), ids_of(&shard.slots));
+    let [first, end] = [ids.start, ids.end].map(|id| rows.of(&[ENTRY], id));
+    // After a split, the position may lie outside of the shard.
+    let (start, mut entries, mut next) = (rows.at(from).clamp(first, end.clone()), Vec::new(), None);
+    txn.visit(&start, &end, &mut |row, entry| {
         if *rows_left == 0 {
             next = Some(Bytes::copy_from_slice(Rows::rest(row)));
             return Ok(false);
         }
-        *rows_left = rows_left.saturating_sub(1 + value.len() / BYTES_PER_ROW);
-        own.push(row.to_vec());
+        *rows_left = rows_left.saturating_sub(1 + Entry::decode(entry)?.items().count());
+        entries.push((split(row)?.1, entry.to_vec()));
         Ok(true)
     })?;
-    own.into_iter().for_each(|row| txn.delete(row));
+    for (id, entry) in entries {
+        unindex(txn, rows, id, &Entry::decode(&entry)?);
+    }
+    if next.is_none() {
+        totals::remove(txn, rows, &shard.slots)?;
+    }
     Ok(next)
 }
 

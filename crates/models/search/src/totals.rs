@@ -158,3 +158,13 @@ pub(crate) fn regroup(
     Totals::sum(&read(txn, rows, SLOT_TOTALS, &group)?).store(txn, rows.totals(GROUP_TOTALS, group.start));
     Ok(())
 }
+
+/// Removes the totals of some slots, and of the groups that begin there.
+pub(crate) fn remove(txn: &mut Txn<'_>, rows: Rows, slots: &Range<u16>) -> Result<(), EngineError> {
+    for kind in [SLOT_TOTALS, GROUP_TOTALS] {
+        for (slot, _) in read(txn, rows, kind, slots)? {
+            txn.delete(rows.totals(kind, slot));
+        }
+    }
+    Ok(())
+}

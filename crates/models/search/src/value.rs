@@ -124,6 +124,11 @@ impl Value {
     }
 }
 
+/// The JSON array of some JSON texts.
+pub(crate) fn json_array(elements: &[Bytes]) -> Bytes {
+    [b"[", &elements.join(&b',')[..], b"]"].concat().into()
+}
+
 impl Ord for Value {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {

@@ -224,6 +224,47 @@ fn a_cursor_stays_with_its_index_when_the_alias_moves() {
 }
 
 #[test]
+fn a_cursor_that_holds_its_rows_ends_when_its_user_loses_their_keys() {
+    let mut shards = Shards::new(&[0], 0);
+    shards.run("FT.CREATE i PREFIX 1 a SCHEMA n NUMERIC");
+    (0..5).for_each(|nth| drop(shards.run(&format!("HSET a{nth} n {nth}"))));
+    let first = shards.run("FT.AGGREGATE i * SORTBY 1 @n WITHCURSOR COUNT 1");
+    let read = format!("FT.CURSOR READ i {}", first.rsplit(' ').next().unwrap());
+    assert!(shards.run(&read).starts_with("5 n 1"));
+    shards.readable = vec!["b".into()];
+    assert!(shards.run(&read).starts_with("-NOPERM"));
+}
+
+#[test]
+fn an_aggregation_returns_all_matches_of_a_path_from_the_third_dialect_on() {
+    check(
+        r#"FT.CREATE i ON JSON SCHEMA $.items[*].q AS q TAG
+        JSON.SET d $ {"items":[{"q":"red"},{"q":"blue"}]}
+        FT.AGGREGATE i * LOAD 1 @q DIALECT 2 => 1 q red
+        FT.AGGREGATE i * LOAD 1 @q APPLY upper(@q) AS u DIALECT 3 => 1 q ["red","blue"] u RED"#,
+    );
+}
+
+#[test]
+fn a_dropped_index_leaves_no_row_although_a_split_comes_between_the_steps() {
+    let mut shards = Shards::new(&[0], 0);
+    for nth in 0..3000 {
+        shards.run(&format!("HSET d{nth} t `runs w{nth}` n {nth} v f:1,{nth}"));
+    }
+    shards.run("HSET faulty n text");
+    shards.run(
+        "FT.CREATE i SCHEMA t TEXT SORTABLE n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2",
+    );
+    shards.finish_tasks();
+    assert_eq!(shards.run("FT.DROPINDEX i"), "OK");
+    shards.step(0, 100);
+    shards.toggle_border(9000);
+    assert!(!shards.index_rows().is_empty());
+    shards.finish_tasks();
+    assert_eq!(shards.index_rows().len(), 0);
+}
+
+#[test]
 fn a_shard_that_has_all_documents_may_use_all_the_memory_of_a_query() {
     let mut shards = Shards::new(&Vec::from_iter((0..64).map(|nth| nth * 256)), 0);
     shards.run("FT.CREATE i SCHEMA t TEXT NOINDEX");

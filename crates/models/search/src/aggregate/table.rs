@@ -23,6 +23,7 @@ pub(crate) struct Table {
     pub(crate) paging: Option<Paging>,
     /// Whether the rows are only one page of the cursor.
     pub(crate) is_streamed: bool,
+    pub(crate) prefixes: Vec<Bytes>,
 }
 
 /// Rows for a cursor.
@@ -30,6 +31,8 @@ pub(crate) struct Table {
 pub struct Page {
     /// The name of the index. Later pages use it, and not an alias, which may move meanwhile.
     pub index: Bytes,
+    /// The prefixes of the index's keys, which the user must be allowed to read for as long as it fetches rows.
+    pub(crate) prefixes: Vec<Bytes>,
     pub(crate) total: u64,
     /// Each is an encoded [`Reply`].
     pub(crate) rows: VecDeque<Bytes>,
@@ -64,6 +67,11 @@ impl Table {
             .filter(|_| self.is_streamed && rows.len() == paging.rows);
         Ok(Output::Page(Page {
             index: index.clone(),
+            prefixes: self
+                .prefixes
+                .iter()
+                .map(|prefix| Bytes::copy_from_slice(prefix))
+                .collect(),
             total,
             rows: encoded.iter().map(|row| row.as_bytes().clone()).collect(),
             paging,

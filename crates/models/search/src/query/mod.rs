@@ -1,6 +1,7 @@
 //! The query language: a tree of conditions on documents, which may be followed by a search for the nearest vectors.
 
 mod explain;
+mod fields;
 mod parse;
 mod pattern;
 mod tags;

@@ -7,7 +7,7 @@ use quorate_storage::engine::EngineError;
 use super::Probe;
 use crate::cache::Block;
 use crate::index::Index;
-use crate::rows::{CODE, Id, Rows, hash, ids_of, name};
+use crate::rows::{CODE, Id, hash, ids_of, name, split};
 use crate::totals::group_of;
 
 /// How many bytes of codes are read at a time if they are not cached.
@@ -57,7 +57,7 @@ impl Index<'_> {
             &self.rows.of(&name, ids.start),
             &self.rows.of(&name, ids.end),
             &mut |row, codes| {
-                let (_, id) = Rows::split(row).unwrap_or_default();
+                let (_, id) = split(row)?;
                 if block.values.len() >= bytes {
                     next = id;
                     return Ok(false);
