@@ -36,9 +36,9 @@ pub struct IndexFigures {
     pub failures: u64,
     /// About the size of its rows, before compression.
     pub bytes: u64,
-    /// The slots of those shards.
+    /// How many hash slots these shards have.
     pub slots: u64,
-    /// Those of them whose documents are all in the index.
+    /// How many of those slots have all their documents in the index.
     pub filled_slots: u64,
 }
 

@@ -13,7 +13,7 @@ use crate::tally::Tally;
 /// Creates indexes. `existing` decides about those whose names are in use.
 ///
 /// # Errors
-/// If one of them is an error, or the cluster refuses an index. Those before it stay.
+/// If a definition cannot be read, or the cluster refuses it. The indexes that were created before it stay.
 pub fn restore_indexes(
     nodes: &Nodes,
     existing: Existing,

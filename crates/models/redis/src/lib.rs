@@ -46,13 +46,13 @@
 //! 'g' space:u32 slot:u16 generation:u64       ->  garbage marker: the name of the first row that is left
 //! 'h' space:u32 slot:u16 [0]            ->  the key count of the slot [of the shard that begins there]
 //! 'i' space:u32 slot:u16 ...            ->  the search indexes of the shard that begins there (`quorate_model_search`)
+//! 'j' space:u32 index:u64 ...           ->  a row of a search index; it names its slot near its end
 //! 'n' space:u32                         ->  the last generation that was given out
 //! 'n' space:u32 'f'                     ->  how far large keys are converted to the new encodings
 //! 'n' space:u32 'm'                     ->  the database that is moving to a dedicated shard, or 0
 //! 'p' space:u32                         ->  the prepared writes of a cross-shard batch
 //! 's' space:u32                         ->  totals of the session table
 //! 's' space:u32 client:u128             ->  lowest sequence number still needed, the stored answers
-//! 't' space:u32 index:u64 ...           ->  a row of a search index; it names its slot near its end
 //! 'w' space:u32 client:u128 seq:u64 position:u32  ->  fingerprint slot answer
 //! 'x' space:u32 deadline_ms:u64 key     ->  (empty)
 //! ```

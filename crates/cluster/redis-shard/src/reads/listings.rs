@@ -54,7 +54,7 @@ struct Kept {
     asked_us: u64,
 }
 
-/// One of the snapshots, with the fields of its [`Kept`].
+/// A shard's snapshot while a search reads it, with the key prefixes, the time and the slots that the shard had then.
 pub(crate) struct Lent {
     pub(crate) view: Snapshot,
     pub(crate) state: (Spaces, ReadTime),
@@ -83,7 +83,7 @@ impl Listings {
     ) {
         let mut all = self.sharded.lock();
         all.remove(&part);
-        // Those that were idle longest have most likely lost their clients.
+        // If the table is full, drop the snapshots that have been idle longest: their clients have most likely gone.
         if all.len() >= SHARDED_MAX {
             let mut times = Vec::from_iter(all.values().map(|kept| kept.asked_us));
             let limit_us = *times.select_nth_unstable(SHARDED_MAX / 8).1;

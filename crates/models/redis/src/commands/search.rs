@@ -1,7 +1,8 @@
 //! The commands of search indexes, which `quorate_model_search` implements.
 //!
-//! Those that define indexes run at the *coordinator* of cross-shard transactions, which locks all shards for them. Those that
-//! read are served by the shards, on the request of the client's node, and come here only inside a transaction or a script.
+//! FT.CREATE and the other commands that change a definition run at the coordinator of cross-shard transactions, which locks all
+//! shards for them. A query such as FT.SEARCH is sent to the shards by the client's node. It reaches a handler in this file only
+//! inside a transaction or a script.
 //!
 //! `commands!` declares each command and names its handler; `commands/spec/mod.rs` explains the fields. A handler's
 //! `keys` is a transaction on the shard's data, which is rolled back if the handler fails.
