@@ -209,6 +209,37 @@ fn load_of_all_fields_keeps_the_digits_of_the_sorted_one() {
     );
 }
 
+/// Each query caches the numbers of a few more slots, so only the later ones are answered from the cache.
+#[test]
+fn a_range_beside_a_tag_stays_right_while_its_numbers_are_cached_and_changed() {
+    let mut shards = Shards::new(&[0, 8000], 8 << 20);
+    shards.run("FT.CREATE i ON JSON SCHEMA $.t AS t TAG $.n AS n NUMERIC");
+    let mut firsts = Vec::from_iter(0..600);
+    let store = |shards: &mut Shards, nth: usize, first: usize| {
+        let (tag, second) = (nth % 3, first + 50);
+        shards.run(&format!(
+            r#"JSON.SET d{nth} $ {{"t":"t{tag}","n":[{first},{second}]}}"#
+        ));
+    };
+    (0..600).for_each(|nth| store(&mut shards, nth, nth));
+    for round in 0..60 {
+        let (nth, range) = (round * 9, 100 + round..=300 - round);
+        firsts[nth] = round * 37 % 600;
+        store(&mut shards, nth, firsts[nth]);
+        let is_in = |first: &&usize| range.contains(first) || range.contains(&(**first + 50));
+        let query = format!(
+            "FT.SEARCH i `@t:{{t0}} @n:[{} {}]` LIMIT 0 0",
+            range.start(),
+            range.end()
+        );
+        assert_eq!(
+            shards.run(&query),
+            firsts.iter().step_by(3).filter(is_in).count().to_string(),
+            "{query}"
+        );
+    }
+}
+
 #[test]
 fn a_cursor_stays_with_its_index_when_the_alias_moves() {
     let mut shards = Shards::new(&[0, 8000], 0);
