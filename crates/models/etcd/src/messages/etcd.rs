@@ -51,6 +51,12 @@ pub mod AlarmAction {
     pub const DEACTIVATE: i32 = 2;
 }
 
+pub mod PermissionType {
+    pub const READ: i32 = 0;
+    pub const WRITE: i32 = 1;
+    pub const READWRITE: i32 = 2;
+}
+
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Empty {}
 
@@ -529,6 +535,50 @@ pub struct StatusResponse {
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct HashKVRequest {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct HashKVResponse {
+    #[prost(message, tag = "1")]
+    pub header: Option<ResponseHeader>,
+    #[prost(uint32, tag = "2")]
+    pub hash: u32,
+    #[prost(int64, tag = "3")]
+    pub compact_revision: i64,
+    #[prost(int64, tag = "4")]
+    pub hash_revision: i64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct HashResponse {
+    #[prost(message, tag = "1")]
+    pub header: Option<ResponseHeader>,
+    #[prost(uint32, tag = "2")]
+    pub hash: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SnapshotResponse {
+    #[prost(message, tag = "1")]
+    pub header: Option<ResponseHeader>,
+    #[prost(uint64, tag = "2")]
+    pub remaining_bytes: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub blob: bytes::Bytes,
+    #[prost(string, tag = "4")]
+    pub version: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MoveLeaderRequest {
+    #[prost(uint64, tag = "1")]
+    pub target_id: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct AuthStatusResponse {
     #[prost(message, tag = "1")]
     pub header: Option<ResponseHeader>,
@@ -550,6 +600,114 @@ pub struct AuthenticateResponse {
     pub header: Option<ResponseHeader>,
     #[prost(string, tag = "2")]
     pub token: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Permission {
+    #[prost(int32, tag = "1")]
+    pub perm_type: i32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub range_end: bytes::Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct UserAddOptions {
+    #[prost(bool, tag = "1")]
+    pub no_password: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthName {
+    #[prost(string, tag = "1")]
+    pub name: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthRole {
+    #[prost(string, tag = "1")]
+    pub role: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthUserAddRequest {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, tag = "2")]
+    pub password: String,
+    #[prost(message, tag = "3")]
+    pub options: Option<UserAddOptions>,
+    #[prost(string, tag = "4")]
+    pub hashed_password: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthUserChangePasswordRequest {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, tag = "2")]
+    pub password: String,
+    #[prost(string, tag = "3")]
+    pub hashed_password: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthUserGrantRoleRequest {
+    #[prost(string, tag = "1")]
+    pub user: String,
+    #[prost(string, tag = "2")]
+    pub role: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthUserRevokeRoleRequest {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(string, tag = "2")]
+    pub role: String,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthRoleGrantPermissionRequest {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    #[prost(message, tag = "2")]
+    pub perm: Option<Permission>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthRoleRevokePermissionRequest {
+    #[prost(string, tag = "1")]
+    pub role: String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub range_end: bytes::Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthRolesResponse {
+    #[prost(message, tag = "1")]
+    pub header: Option<ResponseHeader>,
+    #[prost(string, repeated, tag = "2")]
+    pub roles: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthUserListResponse {
+    #[prost(message, tag = "1")]
+    pub header: Option<ResponseHeader>,
+    #[prost(string, repeated, tag = "2")]
+    pub users: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct AuthRoleGetResponse {
+    #[prost(message, tag = "1")]
+    pub header: Option<ResponseHeader>,
+    #[prost(message, repeated, tag = "2")]
+    pub perm: Vec<Permission>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
