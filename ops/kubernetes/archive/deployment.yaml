@@ -78,7 +78,7 @@ spec:
         - name: keys
           secret:
             secretName: quorate
-            # Without the nodes' key.
+            # Only what the login needs.
             items:
               - {key: ca.crt, path: ca.crt}
               - {key: password, path: password}

@@ -29,10 +29,39 @@ etcd: 2379
 {{- end }}
 {{- end -}}
 
+{{/* Not empty if all ports demand a client certificate. The chart's own commands then show that of the nodes. */}}
+{{- define "quorate.showsCertificate" -}}
+{{- if and .Values.tls.enabled .Values.settings.tls_client_ca }}true{{ end -}}
+{{- end -}}
+
+{{/* The volume with the files that "quorate.login" names, for a pod that is no node. */}}
+{{- define "quorate.loginVolume" }}
+        - name: keys
+          secret:
+            secretName: {{ include "quorate.secret" . }}
+            # Only what the login needs.
+            items:
+              {{- if .Values.tls.enabled }}
+              - {key: ca.crt, path: ca.crt}
+              {{- end }}
+              {{- if include "quorate.showsCertificate" . }}
+              - {key: node.crt, path: node.crt}
+              - {key: node.key, path: node.key}
+              {{- end }}
+              {{- if .Values.password.enabled }}
+              - {key: password, path: password}
+              {{- end }}
+            defaultMode: 0440
+{{- end -}}
+
 {{/* The variables with which `quorate` commands log in. */}}
 {{- define "quorate.login" -}}
 {{- if .Values.tls.enabled }}
             - {name: QUORATE_CACERT, value: /keys/ca.crt}
+{{- end }}
+{{- if include "quorate.showsCertificate" . }}
+            - {name: QUORATE_CERT, value: /keys/node.crt}
+            - {name: QUORATE_CERT_KEY, value: /keys/node.key}
 {{- end }}
 {{- if .Values.password.enabled }}
             - {name: QUORATE_PASSWORD_FILE, value: /keys/password}

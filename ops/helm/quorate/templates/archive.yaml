@@ -61,18 +61,7 @@ spec:
         # For the temporary files of `quorate restore` and `quorate backup`.
         - {name: tmp, emptyDir: {}}
         {{- if $hasKeys }}
-        - name: keys
-          secret:
-            secretName: {{ include "quorate.secret" . }}
-            # Without the nodes' key.
-            items:
-              {{- if .Values.tls.enabled }}
-              - {key: ca.crt, path: ca.crt}
-              {{- end }}
-              {{- if .Values.password.enabled }}
-              - {key: password, path: password}
-              {{- end }}
-            defaultMode: 0440
+        {{- include "quorate.loginVolume" . }}
         {{- end }}
 ---
 # It has no rights in Kubernetes. A cloud role for the bucket can be bound to it; see docs/backup.md.
