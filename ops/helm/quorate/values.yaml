@@ -51,8 +51,24 @@ grpc:
   enabled: false
 
 etcd:
-  # Serves etcd's clients at port 2379.
+  # Serves etcd's clients at port 2379. They log in by passwords. With kubeApiserver, tenants or clientCaSecret the port
+  # is open in any case, and demands a client certificate.
   enabled: false
+  # Adds the tenant `kubernetes`, whose secret has the files that a kube-apiserver needs.
+  kubeApiserver: false
+  # Each gets a key space NAME, a user etcd-NAME, and a secret RELEASE-etcd-client-NAME with tls.crt, tls.key and ca.crt.
+  # What an entry leaves out stays as it is in the cluster.
+  #   - name: alpha
+  #     quota: 2GiB         # 8GiB for a new key space; 0 for none
+  #     retention: 5m       # as below, or `default`
+  #     managesUsers: true  # it may manage etcd's users and roles in its key space
+  #     namespace: alpha    # of its secret; the release's if empty
+  tenants: []
+  # The history that key spaces keep by default: `forever` if empty, an age such as 5m or 12h, or 10000revisions.
+  retention: ""
+  # A secret whose `ca.crt` is the authority of etcd's clients. You then issue their certificates, with the common name
+  # etcd-NAME. If empty, the chart makes an authority and the tenants' secrets, which needs access to the cluster.
+  clientCaSecret: ""
 
 archive:
   enabled: false

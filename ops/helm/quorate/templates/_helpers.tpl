@@ -15,6 +15,34 @@
 {{- .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion -}}
 {{- end -}}
 
+{{/* etcd's tenants, as a YAML map from their names to their values. */}}
+{{- define "quorate.tenants" -}}
+{{- $tenants := dict -}}
+{{- range .Values.etcd.tenants -}}
+{{- if hasKey $tenants .name }}{{ fail (printf "etcd.tenants lists %s twice" .name) }}{{ end -}}
+{{- $_ := set $tenants .name . -}}
+{{- end -}}
+{{- if and .Values.etcd.kubeApiserver (not (hasKey $tenants "kubernetes")) -}}
+{{- $_ := set $tenants "kubernetes" (dict "name" "kubernetes") -}}
+{{- end -}}
+{{- toYaml $tenants -}}
+{{- end -}}
+
+{{/* The secret whose `ca.crt` the certificates of etcd's clients must come from. Empty if they need none. */}}
+{{- define "quorate.etcdClientCa" -}}
+{{- if or .Values.etcd.clientCaSecret .Values.etcd.kubeApiserver .Values.etcd.tenants -}}
+{{- if not .Values.tls.enabled -}}
+{{- fail "etcd.kubeApiserver, etcd.tenants and etcd.clientCaSecret need tls.enabled, because their clients log in by certificates" -}}
+{{- end -}}
+{{- .Values.etcd.clientCaSecret | default (printf "%s-etcd-trust" (include "quorate.name" .)) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty if etcd's port is open. */}}
+{{- define "quorate.servesEtcd" -}}
+{{- if or .Values.etcd.enabled (include "quorate.etcdClientCa" .) }}true{{ end -}}
+{{- end -}}
+
 {{/* The nodes' ports for clients and monitoring, as a YAML map. */}}
 {{- define "quorate.clientPorts" -}}
 redis: 7001
@@ -24,7 +52,7 @@ web: 7201
 grpc-raw: 7051
 grpc-txn: 7151
 {{- end }}
-{{- if .Values.etcd.enabled }}
+{{- if include "quorate.servesEtcd" . }}
 etcd: 2379
 {{- end }}
 {{- end -}}

@@ -14,7 +14,7 @@ spec:
     - {name: grpc-raw, port: 7051, targetPort: grpc-raw}
     - {name: grpc-txn, port: 7151, targetPort: grpc-txn}
     {{- end }}
-    {{- if .Values.etcd.enabled }}
+    {{- if include "quorate.servesEtcd" . }}
     - {name: etcd, port: 2379, targetPort: etcd}
     {{- end }}
 ---

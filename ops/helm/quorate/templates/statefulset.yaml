@@ -1,4 +1,5 @@
 {{- $name := include "quorate.name" . -}}
+{{- $etcdClientCa := include "quorate.etcdClientCa" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -103,8 +104,14 @@ spec:
             - {name: QUORATE_GRPC_RAW, value: "0.0.0.0:7051"}
             - {name: QUORATE_GRPC_TXN, value: "0.0.0.0:7151"}
             {{- end }}
-            {{- if .Values.etcd.enabled }}
+            {{- if include "quorate.servesEtcd" . }}
             - {name: QUORATE_ETCD_LISTEN, value: "0.0.0.0:2379"}
+            {{- end }}
+            {{- if $etcdClientCa }}
+            - {name: QUORATE_ETCD_CLIENT_CA, value: /etcd-clients/ca.crt}
+            {{- end }}
+            {{- with .Values.etcd.retention }}
+            - {name: QUORATE_ETCD_RETENTION, value: {{ quote . }}}
             {{- end }}
             {{- if .Values.tls.enabled }}
             - {name: QUORATE_TLS_CA, value: /keys/ca.crt}
@@ -166,6 +173,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: keys, mountPath: /keys, readOnly: true}
+            {{- if $etcdClientCa }}
+            - {name: etcd-clients, mountPath: /etcd-clients, readOnly: true}
+            {{- end }}
             - {name: tmp, mountPath: /tmp}
       volumes:
         # For the temporary files of `quorate restore` and `quorate backup`.
@@ -175,6 +185,13 @@ spec:
             secretName: {{ include "quorate.secret" . }}
             # The node refuses a key that all users can read.
             defaultMode: 0440
+        {{- with $etcdClientCa }}
+        - name: etcd-clients
+          secret:
+            secretName: {{ . }}
+            items: [{key: ca.crt, path: ca.crt}]
+            defaultMode: 0440
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
