@@ -3,6 +3,7 @@
 const ROLES = { leader: "leads", follower: "follows", warn: "catches up", bad: "down" };
 const MOVES_SHOWN = 8;
 const SURVEYED_SHOWN = 8;
+const KEY_SPACES_SHOWN = 10;
 
 function drawVerdict({ level, headline, summary, found = [] }) {
   $("verdict").dataset.level = level;
@@ -46,6 +47,12 @@ function drawTotals({ nodes, shards, told }) {
     pair(term("data", "Load"), count(told && sum(shards, (shard) => shard.load)), told && el("small", null, " /s")));
 }
 
+function drawUses({ uses, told }) {
+  const use = ([name, figures]) => el("span", null, el("b", null, `${name}’s keys`), told && ` ${bytes(figures.bytes)}, ${count(figures.load)} /s`);
+  // A single use would repeat the totals.
+  fill($("uses"), uses.size > 1 && [...uses].map(use));
+}
+
 /** The nodes by group; those in none come first. */
 function grouped({ nodes }) {
   const ids = [...new Set(nodes.map((node) => node.group))].sort((a, b) => a - b);
@@ -54,7 +61,8 @@ function grouped({ nodes }) {
 }
 
 function drawNodes(cluster) {
-  const { here, told, nodes, controller } = cluster;
+  const { here, told, nodes, controller, uses, isOnlyEtcd } = cluster;
+  const hasEtcd = uses.has("etcd") && nodes.some((node) => node.etcd);
   const name = (node) => {
     if (node.id === here.store) return [String(node.id), el("small", null, " this one")];
     // A node may register any text as its address.
@@ -66,7 +74,8 @@ function drawNodes(cluster) {
   const columns = [
     [term("node", "Node"), "", name],
     ["State", "", (node) => [stateOf(node), node.state === "down" && node["silent-ms"] != null && el("small", null, ` ${span(node["silent-ms"] / 1000)}`)]],
-    ["Address", "wide", (node) => node.client ?? NONE],
+    hasEtcd && ["Address for etcd", "wide", (node) => node.etcd ?? NONE],
+    !(hasEtcd && isOnlyEtcd) && [hasEtcd ? "For Redis" : "Address", "wide", (node) => node.client ?? NONE],
     ["Release", "wide", (node) => node.version ?? NONE],
     nodes.some((node) => node.labels?.length) && ["Labels", "wide.labels", labels],
     controller && [term("source", "Controller"), "wide.quiet", control],
@@ -159,8 +168,10 @@ function drawMap(cluster) {
     el("div.axis", null, el("span", null, "slot 0"), el("span", null, shards.some((shard) => shard.space) ? "16383, then the other shards" : "16383")));
 }
 
-function drawShards({ nodes, shards: withKeys, coordinators }, shown) {
-  const shards = [...withKeys, ...coordinators];
+function drawShards({ nodes, shards: withKeys, coordinators, uses }, shown) {
+  // Every cluster has shards for Redis's slots. If it is used for something else, they come last.
+  const isIdle = (shard) => !shard.space && uses.size > 0 && !uses.has("Redis");
+  const shards = [...withKeys.toSorted((a, b) => isIdle(a) - isIdle(b)), ...coordinators];
   const choices = [["all", "all shards"], ["unwell", "those that are not well"], ...nodes.flatMap(({ id }) => [[`on ${id}`, `those on node ${id}`], [`led ${id}`, `those that node ${id} leads`]])];
   const chosen = $("which").value;
   fill($("which"), choices.map(([value, text]) => el("option", { value }, text)));
@@ -199,21 +210,51 @@ function drawIndexes({ indexes = {} }) {
   ], [[null, rows], [isPartial && "Some shards have not reported.", []]]);
 }
 
-/** The key spaces that need attention come first, and then the busiest. */
-function drawKeySpaces(rows, shown) {
-  const load = (row) => row["operations-per-second"];
-  const sorted = [...rows].sort((a, b) => (a.state === "serving") - (b.state === "serving") || load(b) - load(a));
-  $("tenants").hidden = !rows.length;
+/** Loads within a factor of two count as equal, so that rows do not change places at each poll. */
+const magnitude = (row) => Math.round(Math.log2(1 + (row.load ?? 0)));
+const ORDERS = {
+  load: (a, b) => magnitude(b) - magnitude(a) || b.bytes - a.bytes,
+  size: (a, b) => b.bytes - a.bytes,
+  share: (a, b) => b.share - a.share,
+  name: () => 0,
+};
+
+function useOfQuota({ share, "quota-bytes": quota }) {
+  if (share == null) return el("span.quiet", null, quota ? bytes(quota) : "none");
+  const level = share >= 1 ? "bad" : share >= 0.8 ? "warn" : "";
+  return [
+    el(`progress.wide.${level}`, { value: Math.min(1, share).toFixed(2), "aria-hidden": true }),
+    el(`span.percent.${level}`, null, `${Math.floor(100 * share)} %`), el("small.wide", null, ` of ${bytes(quota)}`),
+  ];
+}
+
+/** Those in trouble come first, in every order but that by name, in which the node has sent them. */
+function drawKeySpaces({ keySpaces }, shown) {
+  for (const part of document.querySelectorAll(".etcd")) part.hidden = !keySpaces.length;
+  const hasFilter = keySpaces.length > KEY_SPACES_SHOWN;
+  const [wanted, order] = hasFilter ? [$("etcd-name").value.trim().toLowerCase(), $("etcd-order").value] : ["", "load"];
+  const trouble = (row) => (order === "name" ? 0 : row.level === "bad" ? 4 : row.share >= 1 ? 3 : row.failures ? 2 : row.level === "warn" ? 1 : 0);
+  const rows = keySpaces.filter((row) => row.name.toLowerCase().includes(wanted)).sort((a, b) => trouble(b) - trouble(a) || ORDERS[order](a, b));
+  const states = [...Map.groupBy(keySpaces, (row) => row.state)].sort(([, a], [, b]) => b.length - a.length).map(([state, alike]) => `${count(alike.length)} ${state}`);
+  fill($("etcd-summary"), hasFilter && states.join(", "));
+  $("etcd-filter").hidden = !hasFilter;
+  fill($("etcd-listed"), rows.length > shown ? `${shown} of ${count(rows.length)}${order === "name" ? "" : ", those in trouble first"}` : some(rows.length, "key space"));
   $("more-etcd").hidden = rows.length <= shown;
+  const compacted = (row) => (row.revision == null ? "" : row.compacted == null ? "never compacted" : `compacted at ${count(row.compacted)}`);
   drawTable($("etcd"), [
-    ["Name", "sent", (row) => row.name],
-    ["State", "", (row) => stateOf({ ...row, level: row.state === "serving" ? "good" : "warn" })],
-    [term("shard", "Shard"), "number.wide", (row) => shardLink(row.shard)],
-    ["Size", "number", (row) => bytes(row.bytes)],
-    ["Quota", "number.wide", (row) => bytes(row["quota-bytes"])],
-    ["Operations /s", "number", (row) => rate(load(row))],
-    ["Watches", "number", (row) => count(row.watches)],
-  ], [[null, sorted.slice(0, shown)]]);
+    [term("key-space", "Name"), "tenant", (row) => el("span", { title: `${row.name}: shard ${row.shard ?? NONE}, led by node ${row.leader ?? NONE}` }, row.name)],
+    ["State", "", stateOf],
+    [term("quota", "Size"), "number", (row) => bytes(row.bytes)],
+    [term("quota", "Quota"), "", useOfQuota],
+    ["Revision", "number.minor", (row) => count(row.revision)],
+    [term("history", "History"), "number.wide", (row) => el("span", { title: compacted(row) }, count(row.history))],
+    [term("history", "Retention"), "wide", (row) => row.retention?.replace(/revisions$/, " rev.") ?? NONE],
+    ["Leases", "number.minor", (row) => count(row.leases)],
+    ["Users", "number.minor", (row) => count(row.users)],
+    ["Watches", "number.minor", (row) => el("span", { title: some(row.connections, "connection") }, count(row.watches))],
+    [term("calls", "Calls /s"), "number.wide", (row) => rate(row.load)],
+    [term("calls", "Failed /s"), "number.wide", (row) => el(`span.${row.failures ? "bad" : ""}`, { title: `${count(row.errors)} since the nodes started` }, rate(row.failures))],
+  ], [[rows.length ? null : "No key space has such a name.", rows.slice(0, shown)]]);
 }
 
 function drawSurveys({ hotkeys, slowlog }) {
@@ -222,12 +263,14 @@ function drawSurveys({ hotkeys, slowlog }) {
     const missing = survey?.missing?.length > 0 && named("Node", survey.missing.map((id) => ({ id })), "has not reported.", "have not reported.");
     drawTable($(id), columns, [[failure ?? (survey && !rows.length && ifEmpty), rows.slice(0, SURVEYED_SHOWN)], [missing, []]]);
   };
+  const hasAny = (field) => hotkeys?.keys?.some((row) => row[field] != null);
   draw("hotkeys", hotkeys, hotkeys?.keys, "No key stands out.", [
     ["Key", "sent", (row) => row.key],
-    ["Database", "number.wide", (row) => count(row.database)],
+    hasAny("key-space") && [term("key-space", "Key space"), "tenant", (row) => row["key-space"] ?? NONE],
+    hasAny("database") && ["Database", "number.wide", (row) => count(row.database)],
     [term("shard", "Shard"), "number", (row) => (row.shard == null ? NONE : shardLink(row.shard))],
     [term("hot", "Commands /min"), "number", (row) => count(row.commands)],
-  ]);
+  ].filter(Boolean));
   draw("slowlog", slowlog, slowlog?.commands, "None is logged.", [
     ["Command", "sent", (row) => row.command],
     ["Client", "wide.labels", (row) => el("span", { title: row.client }, row.name || row.client || NONE)],
@@ -256,7 +299,7 @@ function chart({ history, minutes }, column, title, names, format) {
 }
 
 /** `busy`: the share of a core that the process took lately. */
-function drawHere({ status, history }, busy) {
+function drawHere({ status, history }, busy, { isOnlyEtcd }) {
   const { node, process } = status;
   fill($("origin"), `Node ${node.store} of cluster ${node.cluster.slice(0, 8)} · release ${status.version} · cluster version ${node.cluster_version} · up for ${span(status.uptime_s)}`);
   fill($("here-title"), `Node ${node.store} only`);
@@ -271,9 +314,9 @@ function drawHere({ status, history }, busy) {
   const { commands, commands_across_shards: across } = node.counters;
   fill($("usage"),
     pair(term("ready", "Ready"), el(`span.${status.ready ? "" : "bad"}`, null, status.ready ? "yes" : "no"), !status.ready && el("small", null, ` ${status.not_ready_because}`)),
-    pair("Clients", count(node.counters.connections_open)),
-    pair(term("across", "Across shards"), commands ? [`${+Math.min(100, 100 * across / commands).toFixed(1)} %`, el("small", null, " of commands")] : NONE),
-    pair(term("across", "Slots held"), count(node.counters.held_slots)),
+    pair("Clients", count(node.counters.connections_open + (node.grpc_connections ?? 0))),
+    !isOnlyEtcd && pair(term("across", "Across shards"), commands ? [`${+Math.min(100, 100 * across / commands).toFixed(1)} %`, el("small", null, " of commands")] : NONE),
+    !isOnlyEtcd && pair(term("across", "Slots held"), count(node.counters.held_slots)),
     pair("Processor", busy == null ? NONE : [`${Math.round(100 * busy)} %`, el("small", null, " of a core")]),
     pair("Memory", bytes(process.resident_bytes)),
     pair("Open files", count(process.open_files), process.open_files_max && el("small", null, ` of ${count(process.open_files_max)}`)),

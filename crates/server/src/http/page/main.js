@@ -12,7 +12,7 @@ const SHARDS_SHOWN = 10;
 let overview, overviewError, heardAt, busy;
 let health, healthError, told = null, registry = [], cluster;
 const surveys = { hotkeys: null, slowlog: null };
-let keySpaces = [], keySpacesShown = SHARDS_SHOWN;
+let calls = new Map(), keySpacesShown = KEY_SPACES_SHOWN;
 let isPaused = false, shown = SHARDS_SHOWN;
 
 // Relative, for proxies that serve the page below a path; without a password that the address may hold, which fetch refuses.
@@ -40,13 +40,12 @@ async function askNode() {
 async function askCluster() {
   try {
     [health, healthError] = [await get("v1/health?rows"), null];
+    calls = sampleCalls(calls, health, performance.now());
   } catch (error) {
     healthError = error;
   }
   told = !healthError && health["controller-answers"] ? await askController().catch(() => null) : null;
   if (told) registry = health["store-rows"];
-  const hasEtcd = told && health["shard-rows"].some((row) => row["key-space"] === "etcd");
-  keySpaces = hasEtcd ? await get("v1/etcd").catch(() => []) : [];
 }
 
 // A cluster that is being upgraded has no list of operations yet.
@@ -74,10 +73,12 @@ function draw() {
   if (!overview) return;
   if (!overview.status.node) return drawVerdict({ level: "warn", headline: "This node is starting" });
   if (!health) return;
-  cluster = arrange(overview.status.node, health, told, registry);
+  cluster = arrange(overview.status.node, health, told, registry, calls);
   drawVerdict(verdictOf(health, cluster));
   $("figures").hidden = false;
   drawTotals(cluster);
+  drawUses(cluster);
+  drawKeySpaces(cluster, keySpacesShown);
   drawNodes(cluster);
   drawCopies(health);
   drawMoves(cluster);
@@ -85,9 +86,8 @@ function draw() {
   drawMap(cluster);
   drawShards(cluster, shown);
   drawIndexes(health);
-  drawKeySpaces(keySpaces, keySpacesShown);
   drawSurveys(surveys);
-  drawHere(overview, busy);
+  drawHere(overview, busy, cluster);
 }
 
 async function repeat(ask, pause) {
@@ -107,7 +107,8 @@ $("pause").onclick = () => {
 };
 $("which").onchange = $("wanted").oninput = () => drawShards(cluster, (shown = SHARDS_SHOWN));
 $("more").onclick = () => drawShards(cluster, (shown *= 5));
-$("more-etcd").onclick = () => drawKeySpaces(keySpaces, (keySpacesShown *= 5));
+$("etcd-order").onchange = $("etcd-name").oninput = () => drawKeySpaces(cluster, (keySpacesShown = KEY_SPACES_SHOWN));
+$("more-etcd").onclick = () => drawKeySpaces(cluster, (keySpacesShown *= 5));
 $("map").onclick = ({ target, clientX }) => {
   const box = target.closest("svg")?.getBoundingClientRect();
   const id = box && cluster.shards[Math.floor(((clientX - box.left) / box.width) * cluster.shards.length)]?.id;

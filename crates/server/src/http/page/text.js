@@ -6,7 +6,7 @@ const short = (n) => String(n >= 100 ? Math.round(n) : Number(n.toPrecision(2)))
 const rate = (n) => (n != null && n < 10 ? short(n) : count(n));
 const some = (n, one, many = one + "s") => `${count(n)} ${n === 1 ? one : many}`;
 const sum = (rows, of) => rows.reduce((total, row) => total + (of(row) ?? 0), 0);
-const capital = (text) => text.replace(/^[a-z]/, (first) => first.toUpperCase());
+const capital = (text) => text.replace(/^(?!etcd)[a-z]/, (first) => first.toUpperCase());
 const sentence = (text) => capital(text).replace(/\.?\s*$/, ".");
 
 function bytes(n) {
