@@ -121,10 +121,13 @@ groups:
             The shard gets more work than it finishes. `quorate ctl status` names the clients that send the most. Slow them
             down, make their commands cheaper, or spread their keys over more shards and nodes.
 
+      # etcd's writes also count alone, because many quick ones of Redis's clients would hide them.
       - alert: QuorateWritesSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, le) (rate(quorate_client_command_duration_seconds_bucket{access="write"}[5m])))
           > 0.25
+          or histogram_quantile(0.99,
+          sum by (job, le) (rate(quorate_client_command_duration_seconds_bucket{access="write",family="etcd"}[5m]))) > 0.25
         for: 10m
         labels:
           severity: warning
@@ -169,6 +172,65 @@ groups:
           description: >-
             Old versions in the key space txn are not removed. `quorate ctl status` names the service. If that is gone,
             release its hold with `TXN HOLD service 0 0`.
+
+  # Only a key space's leader has its size and quota. The alerts leave out the instance, so that they outlast an election.
+  - name: quorate-etcd
+    rules:
+      - alert: QuorateKeySpaceFull
+        expr: >-
+          max by (job, key_space) (quorate_etcd_size_bytes) >= max by (job, key_space) (quorate_etcd_quota_bytes)
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The key space {{ $labels.key_space }} of {{ $labels.job }} is full at {{ $value | humanize1024 }}B, and refuses puts."
+          description: >-
+            `quorate ctl etcd usage {{ $labels.key_space }}` shows what takes the space. If it is history, run
+            `quorate ctl etcd compact {{ $labels.key_space }}`, and set a retention. Otherwise raise the quota with `quorate ctl etcd quota`.
+
+      # A full key space has its own alert.
+      - alert: QuorateKeySpaceCallsFailing
+        expr: >-
+          sum by (job, key_space) (rate(quorate_etcd_errors_total[5m])) / sum by (job, key_space) (rate(quorate_etcd_calls_total[5m])) > 0.05
+          unless max by (job, key_space) (quorate_etcd_size_bytes) >= max by (job, key_space) (quorate_etcd_quota_bytes)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the calls to the key space {{ $labels.key_space }} of {{ $labels.job }} fail."
+          description: >-
+            The clients' own mistakes do not count. `quorate ctl status` finds shards without a leader, and full or slow
+            disks. Otherwise the tenant is at a limit, which its errors name; see "What tenants share" in docs/etcd-key-spaces.md.
+
+      # The range keeps it firing from one compaction to the next.
+      - alert: QuorateKeySpaceNearlyFull
+        expr: >-
+          max by (job, key_space) (max_over_time(quorate_etcd_size_bytes[5m])) / max by (job, key_space) (quorate_etcd_quota_bytes) >= 0.8
+        labels:
+          severity: warning
+        annotations:
+          summary: "The key space {{ $labels.key_space }} of {{ $labels.job }} has reached {{ $value | humanizePercentage }} of its quota."
+          description: >-
+            At its quota it refuses puts. `quorate ctl etcd usage {{ $labels.key_space }}` shows what takes the space. If it is
+            history, set a retention with `quorate ctl etcd retention`. Otherwise delete keys and compact, or raise the quota.
+
+      # For one that grows too fast for the alert above. Every key space grows between two compactions, so it must also be
+      # larger than it has lately been. A new one may fill a quarter of its quota at any speed.
+      - alert: QuorateKeySpaceFillingUp
+        expr: >-
+          (max by (job, key_space) (quorate_etcd_quota_bytes) - max by (job, key_space) (quorate_etcd_size_bytes) > 0)
+          / (max by (job, key_space) (deriv(quorate_etcd_size_bytes[2m])) > 0) < 0.5 * 3600
+          and max by (job, key_space) (quorate_etcd_size_bytes) > 0.25 * max by (job, key_space) (quorate_etcd_quota_bytes)
+          unless max by (job, key_space) (quorate_etcd_size_bytes)
+          < 1.05 * max by (job, key_space) (max_over_time(quorate_etcd_size_bytes[30m] offset 4m))
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "At this rate the key space {{ $labels.key_space }} of {{ $labels.job }} is full in {{ $value | humanizeDuration }}."
+          description: >-
+            `quorate ctl etcd usage {{ $labels.key_space }}` shows which prefixes grow. If keys are rewritten and nothing compacts,
+            set a retention with `quorate ctl etcd retention`. `quorate ctl etcd quota` gains time.
 
   - name: quorate-node
     rules:
