@@ -40,6 +40,8 @@ impl Writer {
     }
 
     /// Adds a lease with the TTL in seconds that it was granted. Leases may come in any order.
+    ///
+    /// When it starts, etcd 3.4 overlooks leases whose ID is negative or `i64::MAX`, also in its own files.
     pub fn add_lease(&mut self, id: i64, ttl: i64) -> io::Result<()> {
         if id == 0 {
             return Err(invalid("a lease cannot have the ID 0".into()));
@@ -159,6 +161,8 @@ pub struct Contents {
 
 impl Contents {
     /// The length of the whole snapshot, with its checksum.
+    ///
+    /// Where `Read` is in scope, write `Contents::bytes(&contents)`, because a method call finds `Read::bytes`.
     pub fn bytes(&self) -> u64 {
         self.database_bytes + CHECKSUM_BYTES
     }
