@@ -18,6 +18,7 @@ mod borders;
 mod compact;
 mod database;
 pub(crate) mod etcd;
+mod etcd_usage;
 pub(crate) mod losses;
 mod may_stop;
 mod merge;

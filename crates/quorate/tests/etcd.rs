@@ -4,7 +4,11 @@ mod clients;
 mod import;
 mod key_spaces;
 mod locks;
+mod monitoring;
 mod outages;
+mod retention;
+mod snapshots;
+mod users;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -51,7 +51,7 @@ impl AnnouncedSettings {
         let ports = settings.grpc.iter();
         let grpc = String::from_iter(ports.map(|port| format!("{GRPC}{}={},", port.space, port.advertised)));
         Self(format!(
-            "{grpc}{numbering}tick_ms={},election_ticks={},leases={},clock_drift_max={},frame_bytes_max={},schedule={},sentinel_name={},hold_upgrades={},{RELEASE}={}",
+            "{grpc}{numbering}tick_ms={},election_ticks={},leases={},clock_drift_max={},frame_bytes_max={},schedule={},sentinel_name={},hold_upgrades={},etcd_retention={},{RELEASE}={}",
             settings.tick_ms,
             settings.election_ticks,
             switch(settings.leases),
@@ -60,6 +60,7 @@ impl AnnouncedSettings {
             switch(settings.schedule),
             settings.sentinel_name,
             switch(settings.hold_upgrades),
+            settings.etcd_retention,
             env!("CARGO_PKG_VERSION"),
         ))
     }

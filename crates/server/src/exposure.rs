@@ -42,9 +42,13 @@ pub(crate) fn certified_origin(tls: &ServerConnection) -> Option<Origin> {
 fn uncertified_ports(config: &ServerConfig) -> impl Iterator<Item = (SocketAddr, bool)> {
     let security = &config.security;
     let tls_only = security.tls_listen.filter(|address| *address != config.listen);
+    let (files, serves_plain) = (&security.files, security.serves_plain());
+    let is_certified =
+        move |space| space == KeySpace::Etcd && files.etcd_authority().is_some() && !serves_plain;
+    let grpc = config.grpc.iter().filter(move |port| !is_certified(port.space));
     [config.listen, config.http]
         .into_iter()
-        .chain(config.grpc.iter().map(|port| port.listen))
+        .chain(grpc.map(|port| port.listen))
         .chain(config.sentinel.as_ref().map(|port| port.listen))
         .map(|address| (address, security.serves_plain()))
         .chain(tls_only.map(|address| (address, false)))

@@ -21,7 +21,7 @@ use quorate_api::ordered::Call;
 use quorate_api::{Audit, Outcome, Request, who};
 use quorate_proto::KeySpace;
 use quorate_resp::Diagnosis;
-use quorate_tikv::{Disk, Ending, Map, Node, Pending, Socket, Unknown};
+use quorate_tikv::{Disk, Effect, Ending, Map, Node, Pending, Socket, Unknown};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{sleep, timeout};
@@ -242,7 +242,10 @@ async fn serve_connection(
         .try_acquire()
         .map_err(io::Error::other)?;
     socket.set_nodelay(true)?;
-    let mut tls = server.certificates.get().clients;
+    let mut tls = match protocol {
+        Protocol::Tikv(_) => server.certificates.get().clients,
+        Protocol::Etcd(_) => server.certificates.get().etcd_clients,
+    };
     if tls.is_some() && server.serves_plain {
         let mut first = [0];
         timeout(HANDSHAKE_MAX, socket.peek(&mut first)).await??;
@@ -343,15 +346,15 @@ impl Node for Client {
         if took_us >= diagnosis.slow_us() {
             let client = self.caller.address.to_string();
             diagnosis.log_slow_call(
-                method,
+                (method, None),
                 first_key().as_deref(),
                 client,
                 took_us,
                 clock::now().wall_ms,
             );
         }
-        let mut durations = self.server.shared.grpc.durations();
-        durations.entry((method, ending)).or_default().record(took_us, 1);
+        let mut calls = self.server.shared.grpc.calls();
+        calls.count("tikv", (method, Effect::of(method)), ending, took_us);
     }
 
     fn count_unknown(&self, kind: Unknown, name: &str) {

@@ -8,7 +8,7 @@
 //! | `facts` | what the verdict is made from |
 //! | `cluster` | merges those facts |
 //! | `verdict` | the rules |
-//! | [`replicas`], `capacity`, `zones`, [`disks`], `copies`, `saturation` | the rules on one subject each |
+//! | [`replicas`], `capacity`, `zones`, [`disks`], `copies`, `saturation`, `key_spaces` | the rules on one subject each |
 //! | `document` | the verdict as JSON |
 //! | [`rows`], [`phrases`] | read lists; write sentences |
 
@@ -22,6 +22,7 @@ mod cluster;
 mod copies;
 mod document;
 mod facts;
+mod key_spaces;
 mod saturation;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,7 @@ mod zones;
 pub use capacity::Capacity;
 pub use cluster::{ClusterHealth, all_stores};
 pub(crate) use copies::Copies;
-pub use facts::{ControllerLists, Lists, NodeReport, Reports};
+pub use facts::{ControllerLists, KeySpaceLoad, Lists, NodeReport, Reports};
 pub use saturation::{Saturation, WaitingClient};
 pub use verdict::{Finding, HealthVerdict, Level};
 pub use zones::zone_of;

@@ -25,7 +25,7 @@ mod reports;
 mod routes;
 
 pub(crate) use listener::Endpoint;
-pub(crate) use node::dispatcher;
+pub(crate) use node::{dispatcher, object};
 
 use crate::calls::{Caller, Proof};
 use crate::descriptors;

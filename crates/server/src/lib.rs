@@ -66,10 +66,10 @@ pub mod config;
 pub mod escaped_key;
 pub mod explain;
 pub mod health;
-pub mod index_figures;
 pub mod json;
 pub mod metrics;
 pub mod offline;
+pub mod shard_figures;
 pub mod status;
 
 mod address_book;

@@ -1,5 +1,6 @@
 //! Renders the node's status in Prometheus's text format.
 
+mod etcd;
 mod grpc;
 
 use std::collections::BTreeMap;
@@ -10,9 +11,10 @@ use quorate_resp::histogram::{BOUNDS_US, Histogram};
 use quorate_storage::engine::EngineFigures;
 use quorate_store::Counter;
 
+pub(crate) use self::etcd::as_etcd;
 use crate::health::{Saturation, WaitingClient};
-use crate::index_figures::{IndexFigures, Indexes};
 use crate::process::Usage;
+use crate::shard_figures::{IndexFigures, Indexes};
 use crate::status::{NodeStatus, ShardRole, ShardRow, Shared};
 
 /// All metrics in Prometheus's text format. Names are `quorate_<component>_<what>_<unit>`, except for the standard
@@ -54,16 +56,9 @@ pub fn prometheus(shared: &Shared) -> String {
         out.health(shared);
         out.saturation(&status.shards);
         out.shards(&status.shards);
-        out.indexes(&shared.indexes.figures());
-        out.etcd(
-            shared
-                .grpc
-                .etcd
-                .get()
-                .and_then(std::sync::Weak::upgrade)
-                .as_deref(),
-            &status,
-        );
+        out.indexes(&shared.figures.indexes());
+        out.key_spaces(shared);
+        out.etcd_member(shared, &status, None);
     }
     out.text
 }
@@ -579,16 +574,22 @@ mod tests {
             }],
             ..NodeStatus::default()
         });
-        shared
-            .indexes
-            .set([("a".to_owned(), IndexFigures::default())].into());
+        let state = quorate_model_etcd::messages::inner::State {
+            quota_bytes: 1,
+            ..Default::default()
+        };
+        shared.figures.set(crate::shard_figures::Figures {
+            indexes: [("a".to_owned(), IndexFigures::default())].into(),
+            key_spaces: [(Default::default(), state)].into(),
+        });
         let mut health = ClusterHealth::new(Lists::default(), |_| Reports::new());
         health.copies.archives.push(Default::default());
         health.copies.exports.push(Default::default());
         *shared.verdict() = Some((health.verdict(), health.copies));
         shared
             .grpc
-            .durations()
+            .calls()
+            .durations
             .insert(("RawGet", quorate_tikv::Ending::Ok), Histogram::default());
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
         let page = std::fs::read_to_string(path).unwrap();
@@ -599,7 +600,11 @@ mod tests {
             let longer = page[begin..end].lines().find(|line| line.starts_with(&row));
             longer.map_or(format!("{row} |\n"), |line| format!("{line}\n"))
         };
-        let text = prometheus(&shared);
+        let mut with_clients = Exposition::default();
+        with_clients.etcd_loads(&[Default::default()].into());
+        let mut without = Exposition::default();
+        without.etcd_loads(&BTreeMap::new());
+        let text = prometheus(&shared).replace(&without.text, &with_clients.text);
         let table: String = text.split("# HELP ").skip(1).map(wanted_row).collect();
         let wanted = [&page[..begin], &table, &page[end..]].concat();
         if std::env::var_os("QUORATE_GOLDEN").is_some_and(|value| value == "write") {

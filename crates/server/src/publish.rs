@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_proto::{CLUSTER_VERSION_MAX, OnDemand};
+use quorate_proto::{CLUSTER_VERSION_MAX, KeySpace, OnDemand};
 use quorate_raft::Role;
 use quorate_redis_shard::RedisStore as _;
 use quorate_resp::NodeView;
@@ -17,9 +18,9 @@ use quorate_transport::{Circuits, Peers, WorkerLinks};
 use crate::config::{HostPort, ServerConfig};
 use crate::connections::Connections;
 use crate::health::NodeReport;
-use crate::index_figures::IndexWatch;
 use crate::log_writer::LogWriter;
 use crate::serving::{Failovers, Serving};
+use crate::shard_figures::FigureWatch;
 use crate::status::{
     Addresses, Counters, Histogram, Latencies, NodeStatus, PeerRow, STALE_AFTER, ShardRole, ShardRow, Shared,
 };
@@ -48,7 +49,7 @@ pub(crate) struct Publisher {
     serving: Serving,
     failovers: Option<Failovers>,
     dependents: Dependents,
-    indexes: IndexWatch,
+    figures: FigureWatch,
     /// `None` once the node has stopped waiting for the coordinator.
     awaits_coordinator_until_us: Option<u64>,
     next_us: u64,
@@ -117,7 +118,7 @@ impl Publisher {
             serving: Serving::default(),
             failovers: None,
             dependents: Dependents::default(),
-            indexes: IndexWatch::default(),
+            figures: FigureWatch::default(),
             awaits_coordinator_until_us: Some(now_us + COORDINATOR_WAIT_US),
             next_us: 0,
             slack_us: 0,
@@ -131,15 +132,24 @@ impl Publisher {
 
     /// The names of etcd's key spaces that have watches on this node, each with their number.
     pub(crate) fn etcd_watches(&self) -> Vec<(bytes::Bytes, u64)> {
-        let front_end = self.shared.grpc.etcd.get().and_then(std::sync::Weak::upgrade);
-        let watches = front_end.into_iter().flat_map(|server| server.watches());
-        watches
-            .map(|(name, count)| (name.to_string().into(), count as u64))
+        let watched = self
+            .shared
+            .grpc
+            .etcd_loads()
+            .into_iter()
+            .filter(|(_, load)| load.watches > 0);
+        watched
+            .map(|(name, load)| (name.to_string().into(), load.watches))
             .collect()
     }
 
     /// This node's part of the verdict on the cluster, once it has published a status.
-    pub(crate) fn health_report(&self, view: &NodeView, wall_ms: u64) -> Option<NodeReport> {
+    pub(crate) fn health_report(
+        &self,
+        config: &ServerConfig,
+        view: &NodeView,
+        wall_ms: u64,
+    ) -> Option<NodeReport> {
         let status = self.shared.status()?;
         let by_shard = |ms: fn(&ShardRow) -> u64| {
             status
@@ -149,6 +159,7 @@ impl Publisher {
                 .filter(|(_, ms)| *ms > 0)
                 .collect()
         };
+        let etcd_address = config.grpc.iter().find(|port| port.space == KeySpace::Etcd);
         let unconnected = view.stores.iter().filter(|store| !store.up || store.is_relayed);
         let rebuilding = status.shards.iter().filter(|row| row.rebuild.is_some());
         let saturated = (status.shards.iter()).filter_map(|row| Some((row.shard, row.saturation.clone()?)));
@@ -172,11 +183,23 @@ impl Publisher {
             backup_age_s: status.backup_age_s,
             indexes: self
                 .shared
-                .indexes
-                .figures()
+                .figures
+                .indexes()
                 .into_iter()
                 .take(REPORTED_INDEXES_MAX)
                 .collect(),
+            key_spaces: (self.shared.figures.key_spaces().iter())
+                .map(|(name, state)| {
+                    (
+                        name.to_string(),
+                        crate::http::object(quorate_api::etcd::state_row(state)),
+                    )
+                })
+                .collect(),
+            etcd_loads: (self.shared.grpc.etcd_loads().into_iter())
+                .map(|(name, load)| (name.to_string(), load))
+                .collect(),
+            etcd_address: etcd_address.map(|port| port.advertised.to_string()),
         })
     }
 
@@ -204,8 +227,8 @@ impl Publisher {
         let pause_us = if is_settled { EVERY_US } else { 0 };
         self.next_us = now_us + pause_us + EVERY_US_PER_REPLICA * rows.len() as u64;
         copy_counters(counters, from, &replicas);
-        self.indexes
-            .poll(&self.shared.indexes, from.store, &replicas, now_us);
+        self.figures
+            .poll(&self.shared.figures, from.store, &replicas, now_us);
         self.changes = changes;
         self.slack_us = HIBERNATING_US_MAX.min(EVERY_US_PER_HIBERNATING * counters.replicas_asleep);
         let mut report = Report {
@@ -231,7 +254,11 @@ impl Publisher {
         None
     }
 
-    fn publish(&mut self, from: &Sources<'_>, report: Report, replicas: &[ReplicaStatus]) {
+    fn publish(&mut self, from: &Sources<'_>, mut report: Report, replicas: &[ReplicaStatus]) {
+        let calls = self.shared.grpc.calls();
+        report.counters.commands += calls.total;
+        report.latencies.add(&calls.latencies);
+        drop(calls);
         let health = from.store.health();
         let awaits_coordinator = self.awaits_coordinator(from);
         let (view, config) = (from.view.view(), from.config);
@@ -245,6 +272,7 @@ impl Publisher {
                 peer: config.advertise_peer.to_string(),
                 http: config.advertise_http.to_string(),
             },
+            grpc_connections: self.shared.grpc.connections_open.load(Relaxed),
             peers: peers(from.view, &report.backlogs),
             disagreements: view.settings.faults.clone(),
             warnings: [

@@ -21,9 +21,9 @@ use tokio::sync::{Notify, watch};
 
 use crate::grpc;
 use crate::health::{Copies, HealthVerdict, Saturation};
-use crate::index_figures::IndexReader;
 use crate::memory::Account;
 use crate::rates::History;
+use crate::shard_figures::FigureReader;
 
 pub use quorate_resp::histogram::Histogram;
 pub use quorate_resp::latency::Latencies;
@@ -225,6 +225,8 @@ pub struct NodeStatus {
     pub store: u64,
     /// The node's advertised addresses.
     pub addresses: Addresses,
+    /// The open connections of etcd's and TiKV's clients.
+    pub grpc_connections: u64,
     /// The other nodes, sorted by id.
     pub peers: Vec<PeerRow>,
     /// Where connected nodes differ in their numbering of databases or their timing.
@@ -297,7 +299,7 @@ pub struct Shared {
     started: Instant,
     pub(crate) started_wall: SystemTime,
     pub(crate) grpc: grpc::Metrics,
-    pub(crate) indexes: IndexReader,
+    pub(crate) figures: FigureReader,
     pub(crate) account: OnceLock<Arc<Account>>,
     /// Becomes true when the node, which is shutting down, closes its ports.
     pub(crate) is_closing: watch::Sender<bool>,
@@ -316,7 +318,7 @@ impl Default for Shared {
             started: Instant::now(),
             started_wall: SystemTime::now(),
             grpc: grpc::Metrics::default(),
-            indexes: IndexReader::default(),
+            figures: FigureReader::default(),
             account: OnceLock::new(),
             is_closing: watch::Sender::new(false),
             scraped: Notify::new(),

@@ -118,14 +118,9 @@ async fn state(cluster: &Cluster, name: &Name) -> Result<Option<State>, Failure>
 /// Fails if a client has written to the key space, or an import is under way.
 pub(super) async fn check_unused(cluster: &Cluster, name: &Name) -> Result<(), Failure> {
     match state(cluster, name).await? {
-        // What an interrupted restore has left may be replaced.
-        Some(state)
-            if state.import.is_some() || !(state.is_unused() || state.is_lost() || state.is_restoring) =>
-        {
-            Err(Failure::new(format!(
-                "etcd's key space {name} is in use; nothing was written. --replace-ordered replaces it, and --as restores under another name"
-            )))
-        }
+        Some(state) if !state.may_be_restored() => Err(Failure::new(format!(
+            "etcd's key space {name} is in use; nothing was written. --replace-ordered replaces it, and --as restores under another name"
+        ))),
         _ => Ok(()),
     }
 }

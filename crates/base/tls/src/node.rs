@@ -30,6 +30,8 @@ pub struct NodeFiles {
     pub authority: Option<PathBuf>,
     /// The authorities for client certificates. If set, clients must present one.
     pub client_authority: Option<PathBuf>,
+    /// The same for the port of etcd's clients alone, where it replaces `client_authority`.
+    pub etcd_client_authority: Option<PathBuf>,
     /// The cluster's secrets, one per line. The first is used for this node's certificate, and all are trusted, which
     /// allows rotation. Takes precedence over `authority`.
     pub secret: Option<PathBuf>,
@@ -42,6 +44,8 @@ pub struct NodeFiles {
 pub struct NodeTls {
     /// For the client port and the HTTP port.
     pub clients: Option<Arc<ServerConfig>>,
+    /// For the port of etcd's clients.
+    pub etcd_clients: Option<Arc<ServerConfig>>,
     /// For other nodes.
     pub peers: Option<PeerTls>,
     /// The earliest expiry in the node's chain of certificates, in seconds since the Unix epoch.
@@ -49,6 +53,14 @@ pub struct NodeTls {
 }
 
 impl NodeFiles {
+    /// The authorities from which etcd's clients must present a certificate, if any.
+    #[must_use]
+    pub fn etcd_authority(&self) -> Option<&PathBuf> {
+        self.etcd_client_authority
+            .as_ref()
+            .or(self.client_authority.as_ref())
+    }
+
     /// A hash of the files' contents, to detect changes.
     #[must_use]
     pub fn fingerprint(&self) -> Vec<u8> {
@@ -60,6 +72,7 @@ impl NodeFiles {
         for path in identity
             .chain(&self.authority)
             .chain(&self.client_authority)
+            .chain(&self.etcd_client_authority)
             .chain(&self.secret)
         {
             digest.update(&files::read(path).unwrap_or_default());
@@ -82,12 +95,16 @@ impl NodeFiles {
         let (chain, key) = (files::certificates(path)?, files::key(key_path)?);
         let (begins_s, expires_s) = validity(&chain).map_err(|error| wrong(path, error))?;
         tls.expires_s = Some(expires_s);
-        let clients = match &self.client_authority {
-            Some(path) => verifier(files::authorities(path)?)?,
-            None => WebPkiClientVerifier::no_client_auth(),
+        let for_clients = |authority: Option<&PathBuf>| {
+            let clients = match authority {
+                Some(path) => verifier(files::authorities(path)?)?,
+                None => WebPkiClientVerifier::no_client_auth(),
+            };
+            server(clients, chain.clone(), key.clone_key())
+                .map_err(|error| files::mismatch(path, key_path, &error))
         };
-        let config = server(clients, chain.clone(), key.clone_key());
-        tls.clients = Some(config.map_err(|error| files::mismatch(path, key_path, &error))?);
+        tls.clients = Some(for_clients(self.client_authority.as_ref())?);
+        tls.etcd_clients = Some(for_clients(self.etcd_authority())?);
         if let (None, Some(authority)) = (&tls.peers, &self.authority) {
             let roots = files::authorities(authority)?;
             // Also try a time at which the certificate is valid: a wrong clock must not keep a node from starting.

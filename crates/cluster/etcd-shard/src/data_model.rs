@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use quorate_model_common::Txn;
+use quorate_model_etcd::messages::inner::State;
 use quorate_model_etcd::{self as etcd, Error, Read, Rows, Write, id_of};
 use quorate_proto::ordered::OrderedPiece;
 use quorate_proto::{Answer, Call, OpaqueCall};
@@ -20,6 +21,14 @@ pub struct Etcd;
 
 fn rows_of(shard: ShardData<'_>) -> Rows {
     Rows::new(shard.prefix(), shard.span.start_key())
+}
+
+/// The state of a shard's key space, if it has one.
+///
+/// # Errors
+/// If the engine cannot be read, or the row is damaged.
+pub fn stored_state(view: &dyn View, shard: ShardData<'_>) -> Result<Option<State>, EngineError> {
+    rows_of(shard).state(view)
 }
 
 /// A call, and the id that it names.

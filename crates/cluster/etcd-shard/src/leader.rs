@@ -1,23 +1,27 @@
 //! The in-memory state and background work of the leader of a shard that holds an etcd key space.
 //!
-//! It keeps the timers of leases and proposes their expiry. It also starts the *sweep*, which removes the rows of compacted
-//! revisions, and the *purge*, which removes those of a deleted key space. For each kind of work (`Task`) it has at most one
-//! request of its own under way.
+//! It keeps the timers of leases and proposes their expiry. It also starts automatic compaction, the *sweep*, which removes
+//! the rows of compacted revisions, and the *purge*, which removes those of a deleted key space. For each kind of work
+//! (`Task`) it has at most one request of its own under way.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
 use quorate_model_etcd::messages::etcd::Empty;
 use quorate_model_etcd::messages::inner::{
-    Expire, ImportStep, LeaderTime, LeaseCall, LeasesPage, LeasesQuery, Recoveries, State,
+    Expire, ImportStep, LeaderTime, LeaseCall, LeasesPage, LeasesQuery, Recoveries, Retain, Retained, State,
+    StoredRetention,
 };
-use quorate_model_etcd::{Error, GRACE_MS, Read, TTL_MIN, Write, decode_answer, id_of, is_for_leader};
-use quorate_proto::{Call, Feature};
+use quorate_model_etcd::{
+    Error, GRACE_MS, Read, TTL_MIN, Write, decode_answer, id_of, is_for_leader, may_make_revision,
+};
+use quorate_proto::{Call, Feature, Retention};
 use quorate_store::plugin::{Leader, LeaderAction, LeaderEvent, LeaderRequest, LeaderState, OwnRequest};
 use quorate_store::{ClientOutcome, Target};
 use siphasher::sip::SipHasher13;
 
 use crate::creations::Creations;
+use crate::retaining::Schedule;
 use crate::timers::Timers;
 use crate::unapplied::Unapplied;
 
@@ -49,7 +53,9 @@ pub(crate) struct EtcdLeader {
     sweep_us: Option<u64>,
     /// When the last compaction passed.
     compacted_us: u64,
+    retention: Schedule,
     recovering: Task,
+    retaining: Task,
     listing: Task,
     expiring: Task,
     sweeping: Task,
@@ -106,6 +112,12 @@ fn counts_overhead(shard: &LeaderState<'_>) -> bool {
     shard.cluster_version >= Feature::VersionOverhead.since()
 }
 
+/// The retention of this node's settings, as a key space stores it.
+fn cluster_retention(shard: &LeaderState<'_>) -> Option<StoredRetention> {
+    let is_known = shard.cluster_version >= Feature::EtcdAdministration.since();
+    (is_known && shard.etcd_retention != Retention::Forever).then(|| shard.etcd_retention.into())
+}
+
 fn is_recover(request: &LeaderRequest) -> bool {
     matches!(request.call(), Some(Call::Opaque(call)) if matches!(Write::decode(call), Some(Write::Recover(_))))
 }
@@ -126,6 +138,17 @@ impl EtcdLeader {
         if self.start_us == 0 {
             self.start_us = self.now_us;
         }
+    }
+
+    /// The wall clock at the latest reading of the monotonic one.
+    fn now_ms(&self) -> u64 {
+        let (steady_ms, mono_us) = self.tick;
+        steady_ms + self.now_us.saturating_sub(mono_us) / 1000
+    }
+
+    fn note_compaction(&mut self) {
+        self.sweep_us.get_or_insert(self.now_us + SWEEP_DELAY_US);
+        self.compacted_us = self.now_us;
     }
 
     fn now(&self) -> Option<LeaderTime> {
@@ -169,8 +192,14 @@ impl EtcdLeader {
                 expire.leases = self.timers.due(now_us, EXPIRED_MAX);
             }
             Write::Compact(_) => {
-                self.sweep_us.get_or_insert(self.now_us + SWEEP_DELAY_US);
-                self.compacted_us = self.now_us;
+                self.note_compaction();
+                return false;
+            }
+            Write::Retain(retain) => {
+                (retain.now_ms, retain.cluster_retention) = (self.now_ms(), cluster_retention(shard));
+            }
+            Write::SetRetention(_) => {
+                self.retention.note_new_rule();
                 return false;
             }
             Write::Open(step) => {
@@ -192,9 +221,13 @@ impl EtcdLeader {
                     0
                 };
                 create.counts_overhead = counts_overhead(shard);
+                create.cluster_retention = cluster_retention(shard);
                 self.list_again();
             }
-            Write::SetQuota(quota) => quota.counts_overhead = counts_overhead(shard),
+            Write::SetQuota(quota) => {
+                quota.counts_overhead = counts_overhead(shard);
+                self.retention.note_write();
+            }
             Write::Delete(_) | Write::Recover(_) => {
                 self.list_again();
                 return false;
@@ -213,12 +246,15 @@ impl EtcdLeader {
     /// Restored leases get their whole TTL, as under a new leader. Answers to earlier requests are ignored.
     fn begin_anew(&mut self) {
         (self.start_us, self.timers) = (self.now_us, Timers::default());
-        (self.expiring, self.sweeping) = Default::default();
+        (self.expiring, self.sweeping, self.retaining) = Default::default();
         self.list_again();
     }
 
     /// Takes note of a request, and completes it. Returns it unless it has to wait for a shard.
     fn see(&mut self, shard: &LeaderState<'_>, mut request: LeaderRequest) -> Option<LeaderRequest> {
+        if request.opaque_mut().is_some_and(|call| may_make_revision(call)) {
+            self.retention.note_write();
+        }
         let Some(call) = request.opaque_mut().filter(|call| is_for_leader(call)) else {
             return Some(request);
         };
@@ -257,7 +293,12 @@ impl EtcdLeader {
         Some(request)
     }
 
-    fn answered(&mut self, number: u64, outcome: &ClientOutcome) -> Result<(), Error> {
+    fn answered(
+        &mut self,
+        shard: &LeaderState<'_>,
+        number: u64,
+        outcome: &ClientOutcome,
+    ) -> Result<(), Error> {
         self.splitting.end(number);
         let recovered = self.recovering.end(number);
         let (purged, listed, expired, swept) = (
@@ -266,11 +307,23 @@ impl EtcdLeader {
             self.expiring.end(number),
             self.sweeping.end(number),
         );
+        let retained = self.retaining.end(number);
         let ClientOutcome::Done(answer) = outcome else {
+            if retained.is_some() {
+                self.retention.note_write();
+            }
             return Ok(());
         };
         if recovered.is_some() {
             self.is_recovered = true;
+        } else if retained.is_some() {
+            let Retained { state, next_ms } = decode_answer(answer.clone())?;
+            let state = state.unwrap_or_default();
+            let next_us = (next_ms > 0).then(|| self.now_us + next_ms.saturating_sub(self.now_ms()) * 1000);
+            self.retention.learn(&state, shard.etcd_retention, next_us);
+            if state.has_garbage() {
+                self.note_compaction();
+            }
         } else if purged.is_some() {
             match decode_answer::<State>(answer.clone()) {
                 Err(Error::UnknownKeySpace) => self.phase = Phase::Purged,
@@ -302,6 +355,8 @@ impl EtcdLeader {
             self.listing.may_begin = true;
             if !page.has_more {
                 self.phase = Phase::Serving(state.id);
+                self.retention
+                    .learn(&state, shard.etcd_retention, Some(self.now_us));
             }
             if state.has_garbage() {
                 self.sweep_us.get_or_insert(self.now_us + SWEEP_DELAY_US);
@@ -350,6 +405,7 @@ impl Leader for EtcdLeader {
                 self.unapplied.forget_applied(shard);
                 for task in [
                     &mut self.recovering,
+                    &mut self.retaining,
                     &mut self.listing,
                     &mut self.expiring,
                     &mut self.sweeping,
@@ -361,7 +417,7 @@ impl Leader for EtcdLeader {
             }
             LeaderEvent::Answered(number, outcome) => {
                 // The key space refuses work while it is restored or deleted.
-                if self.answered(number, outcome).is_err() {
+                if self.answered(shard, number, outcome).is_err() {
                     self.list_again();
                 }
             }
@@ -410,6 +466,8 @@ impl Leader for EtcdLeader {
             (&mut self.expiring, Write::Expire(Expire::default()).body(name))
         } else if self.sweeping.is_ready() && self.sweep_us.is_some_and(|due_us| due_us <= now_us) {
             (&mut self.sweeping, Write::Sweep(Empty {}).body(name))
+        } else if self.retaining.is_ready() && self.retention.begin(shard.cluster_version, now_us) {
+            (&mut self.retaining, Write::Retain(Retain::default()).body(name))
         } else {
             return None;
         };
@@ -431,9 +489,12 @@ impl Leader for EtcdLeader {
         }
         let is_idle = matches!(self.phase, Phase::Serving(_))
             && self.sweep_us.is_none()
-            && self.expiring.open.is_none();
+            && self.expiring.open.is_none()
+            && self.retaining.open.is_none();
         let (steady_ms, mono_us) = self.tick;
-        let due_ms = |due_us: u64| steady_ms + due_us.saturating_sub(mono_us) / 1000 + GRACE_MS;
-        is_idle.then(|| self.timers.next_us().map_or(u64::MAX, due_ms))
+        let due_ms = |due_us: u64| steady_ms + due_us.saturating_sub(mono_us) / 1000;
+        let expiry_ms = self.timers.next_us().map(|due_us| due_ms(due_us) + GRACE_MS);
+        let all = expiry_ms.into_iter().chain(self.retention.due_us().map(due_ms));
+        is_idle.then(|| all.min().unwrap_or(u64::MAX))
     }
 }

@@ -6,14 +6,16 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | `data_model` | applies and reads |
-//! | `leader` | stamps calls with its clock, and starts expiry, the sweep and the purge |
+//! | `leader` | stamps calls with its clock, and starts expiry, automatic compaction, the sweep and the purge |
 //! | `creations` | gives each new key space a shard |
+//! | `retaining` | when automatic compaction is due |
 //! | `timers` | when each lease needs attention |
 
 mod creations;
 mod data_model;
 mod leader;
+mod retaining;
 mod timers;
 mod unapplied;
 
-pub use data_model::{Etcd, offline_pieces};
+pub use data_model::{Etcd, offline_pieces, stored_state};

@@ -29,7 +29,7 @@ impl Unapplied {
             Write::Grant(call) | Write::Renew(call) => self.next.push(Some(call.id)),
             Write::Revoke(revoke) => self.next.push(Some(revoke.id)),
             Write::Expire(expire) => self.next.extend(expire.leases.iter().map(|lease| Some(lease.id))),
-            Write::Txn(_) | Write::Compact(_) | Write::Sweep(_) | Write::SetQuota(_) => {}
+            Write::Txn(_) | Write::Compact(_) | Write::Sweep(_) | Write::SetQuota(_) | Write::Retain(_) => {}
             _ => self.next.push(None),
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! Codes such as L1 name rules in `docs/internals/rules.md`.
 
+use quorate_proto::Retention;
+
 /// A store's settings.
 #[derive(Clone, Debug)]
 pub struct StoreOptions {
@@ -55,6 +57,8 @@ pub struct StoreOptions {
     pub frozen_copy_bytes_max: u64,
     /// Milliseconds for which old versions of transactional keys stay readable. 0 leaves the safe point to clients.
     pub txn_retention_ms: u64,
+    /// The history that is kept in those of etcd's key spaces that this store leads, and that have no retention of their own.
+    pub etcd_retention: Retention,
     /// Requests of this node's clients that should be under way at a time. From half as many on the store is
     /// [crowded](crate::FastPath::is_crowded). Beyond all, requests with a [limit](crate::ClientRequest::limit_ms) are refused.
     pub requests_max: usize,
@@ -113,6 +117,7 @@ impl Default for StoreOptions {
             split_bytes: 4 << 30,
             frozen_copy_bytes_max: 1 << 20,
             txn_retention_ms: 3 * 3_600_000,
+            etcd_retention: Retention::Forever,
             requests_max: 200_000,
             admitted_rows_max: 1 << 20,
             forwarded_bytes_max: 32 << 20,

@@ -2,6 +2,9 @@
 //! salt given explicitly. In a table, password hashes are by default salted with the cluster's id, which
 //! differs in a restored cluster.
 
+use quorate_proto::Feature;
+
+use crate::roles::Roles;
 use crate::rule::{ChangeError, has_spaces};
 use crate::table::{BYTES_MAX, DEFAULT, Table};
 use crate::user::User;
@@ -15,11 +18,12 @@ pub enum Existing {
     Replace,
 }
 
-/// The users from a backup that are to be added to a table.
+/// The users and roles from a backup that are to be added to a table.
 #[derive(Clone, Debug)]
 pub struct Restored {
     names: Vec<Vec<u8>>,
     users: Vec<User>,
+    roles: Roles,
     existing: Existing,
 }
 
@@ -28,6 +32,7 @@ impl Table {
     #[must_use]
     pub fn dump(&self, cluster: u128) -> Vec<u8> {
         let mut dumped = Self::default();
+        dumped.roles.clone_from(&self.roles);
         for mut user in self.users().filter(|user| is_backed_up(user)).cloned() {
             user.salt = user.salt.or(user.has_passwords().then_some(cluster));
             dumped.put(user);
@@ -53,8 +58,7 @@ impl Restored {
     /// If the bytes are not a valid dump.
     pub fn read(dump: &[u8], table: &Table, cluster: u128, existing: Existing) -> Result<Self, ChangeError> {
         // Validated here, because a node stops if it cannot decode the stored table.
-        let is_sound =
-            |user: &User| !has_spaces(&user.name) && User::decode(&user.encode()).as_ref() == Some(user);
+        let is_sound = |user: &User| !has_spaces(&user.name) && user.is_read_as_written();
         // With their salts, users are larger in a dump than in their table.
         let dumped = Some(dump)
             .filter(|dump| (1..=2 * BYTES_MAX).contains(&dump.len()))
@@ -69,8 +73,19 @@ impl Restored {
         Ok(Self {
             names: users.iter().map(|user| user.name.clone()).collect(),
             users,
+            roles: dumped.roles,
             existing,
         })
+    }
+
+    /// The cluster version from which all nodes can read the users and roles.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        let is_of_etcd = |user: &User| user.is_delegated || !user.roles.is_empty();
+        match self.roles.is_empty() && !self.users.iter().any(is_of_etcd) {
+            true => 0,
+            false => Feature::EtcdAdministration.since(),
+        }
     }
 
     /// The names of the restored users.
@@ -81,6 +96,12 @@ impl Restored {
 
     /// Adds the users to the table, as change `number`. The table may have changed since the dump was read.
     pub(crate) fn apply(&self, table: &mut Table, number: u64) {
+        for (id, permissions) in &self.roles {
+            if self.existing == Existing::Replace || !table.roles.contains_key(id) {
+                table.roles.insert(id.clone(), permissions.clone());
+            }
+        }
+        table.follow_roles();
         for mut user in self.users.iter().cloned() {
             if table.takes(&user, self.existing) {
                 // A replaced user keeps `born`, so that its connections stay logged in.

@@ -41,6 +41,20 @@ impl Grants {
         Ok(Self(granted))
     }
 
+    pub(crate) const ALL: Self = Self([true; 4]);
+
+    /// The same with a key space added or taken away. `None` if none would be left.
+    pub(crate) fn with(self, changed: KeySpace, is_granted: bool) -> Option<Self> {
+        let granted = SPACES.map(|space| {
+            if space == Some(changed) {
+                is_granted
+            } else {
+                self.has(space)
+            }
+        });
+        granted.contains(&true).then_some(Self(granted))
+    }
+
     pub(crate) fn has(self, space: Option<KeySpace>) -> bool {
         SPACES.into_iter().zip(self.0).any(|pair| pair == (space, true))
     }

@@ -13,6 +13,7 @@
 //! | `rule` | parses the arguments of `ACL SETUSER` |
 //! | `password` | password hashes |
 //! | `user`, `table` | one user; all users, and changes to them |
+//! | `roles`, `etcd` | etcd's roles; what its calls for users and roles change |
 //! | `token` | stands for a password for some time, on any node |
 //! | `backup` | dumps and restores users |
 //! | `login` | who may log in without a password; a connection's user, as the table changes |
@@ -20,9 +21,11 @@
 mod backup;
 mod catalog;
 mod commands;
+mod etcd;
 mod grants;
 mod login;
 mod password;
+mod roles;
 mod rule;
 mod selector;
 mod table;
@@ -31,8 +34,10 @@ mod user;
 
 pub use backup::{Existing, Restored};
 pub use catalog::{CATEGORIES, MODULE_CATEGORIES, commands_in};
+pub use etcd::{AuthChange, AuthError, EtcdChange};
 pub use login::{Login, Origin};
 pub use password::{Digest, SlowHash};
+pub use roles::{ROOT, is_valid_permission};
 pub use rule::{ChangeError, Rules};
 pub use selector::{Channels, CheckedCommand, Denial, Rights, Selector, Space};
 pub use table::{Change, DEFAULT, Table};

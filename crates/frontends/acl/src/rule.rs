@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use quorate_proto::Feature;
+
 use crate::catalog;
 use crate::password::{Digest, SlowHash};
 
@@ -12,6 +14,8 @@ const PASSWORDS_MAX: usize = 32;
 
 /// How the rule begins that binds a user to an etcd key space.
 pub(crate) const BINDING: &str = "etcd=";
+/// How the rule begins that gives such a user one of that key space's roles.
+pub(crate) const ROLE: &str = "role=";
 
 /// What is wrong with a rule, in Redis's words.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -40,6 +44,12 @@ pub(crate) enum Problem {
     FirstArgument,
     #[error("Invalid name of an etcd key space")]
     KeySpace,
+    #[error(
+        "This user was set up by etcd's calls in another key space, whose administrator may know its password. Begin with 'reset'"
+    )]
+    Delegated,
+    #[error("Invalid name of a role")]
+    Role,
     #[error("The key spaces must be some of redis, raw, txn and etcd, separated by commas")]
     Grant,
 }
@@ -48,6 +58,14 @@ pub(crate) enum Problem {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("ERR {0}")]
 pub struct ChangeError(pub(crate) String);
+
+impl ChangeError {
+    /// The text without Redis's error code.
+    #[must_use]
+    pub fn reason(&self) -> &str {
+        &self.0
+    }
+}
 
 /// One rule; a selector in parentheses counts as one.
 #[derive(Clone)]
@@ -137,9 +155,12 @@ impl Rules {
         })
     }
 
-    /// The cluster version from which all nodes know the commands that the rules name, and so can read them.
+    /// The cluster version from which all nodes know the commands and roles that the rules name, and so can read them.
     #[must_use]
     pub fn cluster_version(&self) -> u16 {
+        if (self.rules.iter()).any(|rule| rule.text.to_ascii_lowercase().starts_with(ROLE.as_bytes())) {
+            return Feature::EtcdAdministration.since();
+        }
         let words = self
             .rules
             .iter()

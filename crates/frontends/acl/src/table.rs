@@ -6,7 +6,9 @@ use std::sync::Arc;
 use quorate_model_etcd::Name;
 
 use crate::backup::Restored;
+use crate::etcd::EtcdChange;
 use crate::password::{SlowHash, from_hex, hex};
+use crate::roles::{Allowed, Roles, decode_role, encode_role, is_role_line};
 use crate::rule::{ChangeError, Rules};
 use crate::user::User;
 
@@ -26,8 +28,10 @@ pub enum Change {
     Set(Rules),
     /// `ACL DELUSER`.
     Delete(Vec<Vec<u8>>),
-    /// Sets these users `off`; see [`Table::eviction`].
-    Disable(Vec<Vec<u8>>),
+    /// Deletes the roles of a key space, and sets these users `off`; see [`Table::eviction`].
+    Evict(Name, Vec<Vec<u8>>),
+    /// One of etcd's calls.
+    Etcd(Box<EtcdChange>),
     /// Creates a join token: a user that expires at this wall-clock time.
     Token(Rules, u64),
     /// The password in a node's settings. Each value is applied only once, so that a restart does not bring back a
@@ -42,7 +46,8 @@ impl Change {
     pub fn rules_mut(&mut self) -> Option<&mut Rules> {
         match self {
             Self::Set(rules) | Self::Token(rules, _) | Self::Setting(rules) => Some(rules),
-            Self::Delete(_) | Self::Disable(_) | Self::Restore(_) => None,
+            Self::Etcd(change) => change.rules.as_mut(),
+            Self::Delete(_) | Self::Evict(..) | Self::Restore(_) => None,
         }
     }
 
@@ -53,17 +58,21 @@ impl Change {
             Self::Set(rules) | Self::Token(rules, _) | Self::Setting(rules) => {
                 std::slice::from_ref(&rules.user)
             }
-            Self::Delete(names) | Self::Disable(names) => names,
+            Self::Etcd(change) => {
+                (change.rules.as_ref()).map_or(&[], |rules| std::slice::from_ref(&rules.user))
+            }
+            Self::Delete(names) | Self::Evict(_, names) => names,
             Self::Restore(restored) => restored.names(),
         }
     }
 }
 
-/// All users. The default user always exists.
+/// All users, and etcd's roles. The default user always exists.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Table {
     /// Each user with its encoded line, so that a change encodes and decodes only the users that it touches.
     users: BTreeMap<Vec<u8>, (Arc<User>, Vec<u8>)>,
+    pub(crate) roles: Roles,
     /// The passwords that [`Change::Setting`] has applied so far.
     settings: Vec<SlowHash>,
 }
@@ -73,6 +82,7 @@ impl Default for Table {
     fn default() -> Self {
         let mut table = Self {
             users: BTreeMap::new(),
+            roles: Roles::new(),
             settings: Vec::new(),
         };
         table.put(User::open(DEFAULT));
@@ -106,14 +116,13 @@ impl Table {
     }
 
     /// The change that must be in force before an etcd key space is deleted, if any. It disables the users that are bound
-    /// to it, who would otherwise get the next key space of that name.
+    /// to it, who would otherwise get the next key space of that name, and deletes its roles.
     #[must_use]
     pub fn eviction(&self, key_space: &Name) -> Option<Change> {
-        let bound = self
-            .users()
-            .filter(|user| user.is_on() && user.etcd_key_space() == Some(key_space));
+        let bound = (self.users_of(key_space)).filter(|user| user.is_on() || !user.roles.is_empty());
         let names = Vec::from_iter(bound.map(|user| user.name.clone()));
-        (!names.is_empty()).then_some(Change::Disable(names))
+        (!names.is_empty() || self.roles_of(key_space).next().is_some())
+            .then(|| Change::Evict(key_space.clone(), names))
     }
 
     /// Returns the table with a change applied, as change `number`. Expired join tokens are dropped.
@@ -138,10 +147,13 @@ impl Table {
                 table.settings.truncate(SETTINGS_MAX);
                 table.put(self.with_rules(rules, number)?);
             }
-            Change::Disable(names) => {
+            Change::Etcd(change) => table.apply_etcd(change, number)?,
+            Change::Evict(key_space, names) => {
+                table.roles.retain(|(of, _), _| of != key_space);
                 for user in names.iter().filter_map(|name| self.get(name)) {
                     let mut user = User::clone(user);
                     user.disable();
+                    user.roles.clear();
                     table.put(user);
                 }
             }
@@ -149,10 +161,10 @@ impl Table {
             Change::Delete(names) if names.iter().any(|name| name == DEFAULT) => {
                 return Err(ChangeError("The 'default' user cannot be removed".into()));
             }
-            Change::Delete(names) => names.iter().for_each(|name| drop(table.users.remove(name))),
+            Change::Delete(names) => names.iter().for_each(|name| table.remove(name)),
         }
         table.users.retain(|_, (user, _)| !user.has_expired(wall_ms));
-        if table.users.values().map(|(_, line)| line.len()).sum::<usize>() > BYTES_MAX {
+        if table.bytes() > BYTES_MAX {
             return Err(ChangeError(format!(
                 "the users and their rules would take more than {BYTES_MAX} bytes"
             )));
@@ -176,30 +188,43 @@ impl Table {
 
     fn with_rules(&self, rules: &Rules, number: u64) -> Result<User, ChangeError> {
         let known = self.get(&rules.user).map(|user| User::clone(user));
-        let mut user = known.unwrap_or_else(|| User::new(&rules.user, number));
-        for rule in &rules.rules {
-            if rule.hash.is_some() {
-                if user.has_passwords() && user.salt != rules.salt {
-                    return Err(ChangeError(
-                        "the user's passwords were replaced meanwhile; repeat the command".into(),
-                    ));
-                }
-                user.salt = rules.salt;
-            }
-            user.apply(rule).map_err(|problem| rule.refused(problem))?;
-            user.salt = user.salt.filter(|_| user.has_passwords());
+        let user = known
+            .unwrap_or_else(|| User::new(&rules.user, number))
+            .with_rules(rules)?;
+        let is_known = |role: &&str| user.etcd_key_space().is_some_and(|of| self.knows_role(of, role));
+        if let Some(role) = user.roles().find(|role| !is_known(role)) {
+            return Err(ChangeError(format!(
+                "the user must be bound by etcd=NAME to a key space that has the role {role}"
+            )));
         }
         Ok(user)
     }
 
-    pub(crate) fn put(&mut self, user: User) {
+    pub(crate) fn put(&mut self, mut user: User) {
+        user.allowed = allowed_by(&self.roles, &user);
+        debug_assert!(user.is_read_as_written(), "{user:?}");
         let line = user.encode();
-        debug_assert_eq!(
-            User::decode(&line).as_ref(),
-            Some(&user),
-            "a user is read as it was written"
-        );
         self.users.insert(user.name.clone(), (Arc::new(user), line));
+    }
+
+    pub(crate) fn remove(&mut self, name: &[u8]) {
+        self.users.remove(name);
+    }
+
+    /// Gives each user the keys that its roles allow now.
+    pub(crate) fn follow_roles(&mut self) {
+        for (user, _) in self.users.values_mut().filter(|(user, _)| !user.roles.is_empty()) {
+            let allowed = allowed_by(&self.roles, user);
+            if user.allowed != allowed {
+                Arc::make_mut(user).allowed = allowed;
+            }
+        }
+    }
+
+    /// The size of the lines of users and roles.
+    pub(crate) fn bytes(&self) -> usize {
+        let roles = self.roles.iter().map(|role| encode_role(role).len());
+        self.users.values().map(|(_, line)| line.len()).chain(roles).sum()
     }
 
     /// Encodes the table for storage.
@@ -209,6 +234,8 @@ impl Table {
         let head = settings.fold(FORMAT.to_owned(), |head, hash| head + " " + &hex(&hash.0));
         let mut lines = vec![head.as_bytes()];
         lines.extend(self.users.values().map(|(_, line)| &line[..]));
+        let roles = Vec::from_iter(self.roles.iter().map(encode_role));
+        lines.extend(roles.iter().map(Vec::as_slice));
         lines.join(&b'\n')
     }
 
@@ -225,8 +252,12 @@ impl Table {
         let settings = head
             .map(|digits| from_hex(digits).map(SlowHash))
             .collect::<Option<_>>()?;
-        let mut users = BTreeMap::new();
+        let (mut users, mut roles) = (BTreeMap::new(), Roles::new());
         for line in lines {
+            if is_role_line(line) {
+                roles.extend([decode_role(line)?]);
+                continue;
+            }
             let name = line.split(|byte| *byte == b'\t').next()?;
             let user = match self.users.get(name) {
                 Some((user, known)) if known == line => Arc::clone(user),
@@ -234,8 +265,19 @@ impl Table {
             };
             users.insert(name.to_vec(), (user, line.to_vec()));
         }
-        users.contains_key(DEFAULT).then_some(Self { users, settings })
+        let mut table = Self {
+            users,
+            roles,
+            settings,
+        };
+        table.follow_roles();
+        table.users.contains_key(DEFAULT).then_some(table)
     }
+}
+
+fn allowed_by(roles: &Roles, user: &User) -> Allowed {
+    let of_role = |name: &String| roles.get(&(user.etcd_key_space()?.clone(), name.clone()));
+    Allowed::of(&Vec::from_iter(user.roles.iter().filter_map(of_role).flatten()))
 }
 
 #[cfg(test)]

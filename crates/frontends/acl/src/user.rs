@@ -1,16 +1,22 @@
 //! One ACL user: its flags, passwords and selectors, its permission checks, and its encoding.
 
-use quorate_model_etcd::Name;
+use std::collections::BTreeSet;
+
+use quorate_model_etcd::{Keys, Name};
 use quorate_proto::KeySpace;
 
 use crate::grants::{GRANT, Grants};
 use crate::password::{SlowHash, from_hex, hex};
-use crate::rule::{BINDING, Problem, Rule};
+use crate::roles::{Allowed, ROOT, is_role_name};
+use crate::rule::{BINDING, ChangeError, Problem, ROLE, Rule, Rules};
 use crate::selector::{CheckedCommand, Denial, Rights, Selector, Space};
 use crate::table::DEFAULT;
 
 /// What client libraries and their pools send on any connection, also on one that is only for `RAW` and `TXN`.
 const OF_POOLS: [&str; 4] = ["ping", "echo", "client|setinfo", "client|setname"];
+
+/// The stored flag for `User::is_delegated`. No rule can set it.
+const DELEGATED: &str = "delegated";
 
 /// Shown where Redis shows the SHA-256 of a password.
 pub const PLACEHOLDER: &str = "<hidden>";
@@ -34,6 +40,12 @@ pub struct User {
     sanitizes: Option<bool>,
     /// The etcd key space that the user is bound to. Its rules then apply only there, and it may do nothing else.
     etcd: Option<Name>,
+    /// Its roles in that key space.
+    pub(crate) roles: BTreeSet<String>,
+    /// The keys that those allow. This is not stored; the table keeps it up to date.
+    pub(crate) allowed: Allowed,
+    /// Whether etcd's calls have made the user or set its password. An administrator of just that key space may know it.
+    pub(crate) is_delegated: bool,
     /// Where the rules of an unbound user apply. `None`: everywhere for the default user, and otherwise in Redis.
     grants: Option<Grants>,
     /// Never empty.
@@ -52,6 +64,9 @@ impl User {
             salt: None,
             sanitizes: None,
             etcd: None,
+            roles: BTreeSet::new(),
+            allowed: Allowed::default(),
+            is_delegated: false,
             grants: None,
             selectors: vec![Selector::nothing()],
         }
@@ -64,6 +79,15 @@ impl User {
             passwords: None,
             selectors: vec![Selector::everything()],
             ..Self::new(name, 0)
+        }
+    }
+
+    /// A user of one of etcd's key spaces, without a password and without rights.
+    pub(crate) fn bound(name: &[u8], born: u64, key_space: &Name) -> Self {
+        Self {
+            is_on: true,
+            etcd: Some(key_space.clone()),
+            ..Self::new(name, born)
         }
     }
 
@@ -143,6 +167,35 @@ impl User {
     #[must_use]
     pub fn etcd_key_space(&self) -> Option<&Name> {
         self.etcd.as_ref()
+    }
+
+    /// The names of its roles in that key space.
+    pub fn roles(&self) -> impl Iterator<Item = &str> {
+        self.roles.iter().map(String::as_str)
+    }
+
+    /// Whether the user has the role [`ROOT`] in this key space.
+    #[must_use]
+    pub fn is_root_of(&self, key_space: &Name) -> bool {
+        self.etcd.as_ref() == Some(key_space) && self.roles.contains(ROOT)
+    }
+
+    /// Whether the user's roles allow all these keys of a key space; with `None`, whether they allow any.
+    #[must_use]
+    pub fn has_role_for(&self, key_space: &Name, keys: Option<Keys<'_>>, needed: Rights) -> bool {
+        self.etcd.as_ref() == Some(key_space) && (self.roles.contains(ROOT) || self.allowed.has(keys, needed))
+    }
+
+    /// The default user with or without the grant for etcd's keys. `None` if it would have no grant left.
+    pub(crate) fn with_etcd(&self, is_granted: bool) -> Option<Self> {
+        let grants = self
+            .grants
+            .unwrap_or(Grants::ALL)
+            .with(KeySpace::Etcd, is_granted)?;
+        Some(Self {
+            grants: (grants != Grants::ALL).then_some(grants),
+            ..self.clone()
+        })
     }
 
     /// Whether the user has a grant for an ordered key space.
@@ -238,6 +291,41 @@ impl User {
         selectors.any(|selector| selector.covers(start, end, needed) && selector.authorize(request).is_ok())
     }
 
+    pub(crate) fn with_rules(mut self, rules: &Rules) -> Result<Self, ChangeError> {
+        for rule in &rules.rules {
+            if rule.hash.is_some() {
+                if self.has_passwords() && self.salt != rules.salt {
+                    return Err(ChangeError(
+                        "the user's passwords were replaced meanwhile; repeat the command".into(),
+                    ));
+                }
+                self.salt = rules.salt;
+            }
+            self.apply(rule).map_err(|problem| rule.refused(problem))?;
+            self.salt = self.salt.filter(|_| self.has_passwords());
+        }
+        Ok(self)
+    }
+
+    /// The user with the password that one of etcd's calls sets by these rules.
+    pub(crate) fn delegated(mut self, password: &Rules) -> Result<Self, ChangeError> {
+        self.is_delegated = true;
+        self.with_rules(password)
+    }
+
+    /// Roles stay behind in the key space that the user leaves. A user that etcd's calls have set up cannot leave, or the
+    /// administrator who knows its password would get the keys of others (U4).
+    fn bind(&mut self, key_space: Option<Name>) -> Result<(), Problem> {
+        if self.etcd.is_some() && self.etcd != key_space {
+            if self.is_delegated {
+                return Err(Problem::Delegated);
+            }
+            self.roles.clear();
+        }
+        self.etcd = key_space;
+        Ok(())
+    }
+
     pub(crate) fn apply(&mut self, rule: &Rule) -> Result<(), Problem> {
         match &rule.text.to_ascii_lowercase()[..] {
             b"" => {}
@@ -248,9 +336,18 @@ impl User {
             b"nopass" => self.passwords = None,
             b"resetpass" => self.passwords = Some(Vec::new()),
             b"clearselectors" => self.selectors.truncate(1),
-            b"resetetcd" => self.etcd = None,
+            b"resetetcd" => self.bind(None)?,
+            b"resetroles" => self.roles.clear(),
+            text if text.starts_with(ROLE.as_bytes()) => {
+                let name = str::from_utf8(&rule.text[ROLE.len()..])
+                    .ok()
+                    .filter(|name| is_role_name(name));
+                self.roles.insert(name.ok_or(Problem::Role)?.to_owned());
+            }
             text if text.starts_with(BINDING.as_bytes()) => {
-                self.etcd = Some(Name::parse(&rule.text[BINDING.len()..]).map_err(|_| Problem::KeySpace)?);
+                self.bind(Some(
+                    Name::parse(&rule.text[BINDING.len()..]).map_err(|_| Problem::KeySpace)?,
+                ))?;
             }
             text if text.starts_with(GRANT.as_bytes()) => self.grants = Some(Grants::parse(text)?),
             b"reset" => {
@@ -310,7 +407,13 @@ impl User {
             }
         }));
         let binding = self.etcd.as_ref().map(|name| format!("{BINDING}{name}"));
-        flags.into_iter().map(str::to_owned).chain(binding).collect()
+        let roles = self.roles().map(|role| format!("{ROLE}{role}"));
+        flags
+            .into_iter()
+            .map(str::to_owned)
+            .chain(binding)
+            .chain(roles)
+            .collect()
     }
 
     /// The user's line in `ACL LIST`. It contains no secret.
@@ -336,6 +439,9 @@ impl User {
             flags += &format!(" #{}", hex(&hash.0));
         }
         flags.extend(self.salt.map(|salt| format!(" salt={salt:032x}")));
+        if self.is_delegated {
+            flags += &format!(" {DELEGATED}");
+        }
         if self.ruled_ms > 0 {
             flags += &format!(" ruled={}", self.ruled_ms);
         }
@@ -347,6 +453,13 @@ impl User {
         fields.join(&b'\t')
     }
 
+    /// Whether a node could decode the user's line, and would get the same user.
+    pub(crate) fn is_read_as_written(&self) -> bool {
+        let allowed = self.allowed.clone();
+        Self::decode(&self.encode()).is_some_and(|read| *self == Self { allowed, ..read })
+    }
+
+    /// The user has no keys by its roles until the table has set `allowed`.
     pub(crate) fn decode(line: &[u8]) -> Option<Self> {
         let number = |text| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
         let mut fields = line.split(|byte| *byte == b'\t');
@@ -359,6 +472,10 @@ impl User {
             }
             if let Some(digits) = flag.strip_prefix(b"ruled=") {
                 user.ruled_ms = number(digits)?;
+                continue;
+            }
+            if flag == DELEGATED.as_bytes() {
+                user.is_delegated = true;
                 continue;
             }
             let hash = flag.strip_prefix(b"#").and_then(from_hex).map(SlowHash);

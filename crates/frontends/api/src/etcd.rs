@@ -1,28 +1,37 @@
 //! Calls on etcd's key spaces, and the permissions that they need. A cluster can have several such key spaces, each with a
 //! name and each like an etcd of its own.
 //!
-//! ACL rules name Redis commands, so each call is checked as `get`, `set` or `del`. The last two arguments of `may_in` are
-//! single keys and a range, so with `[]` and `None` it checks only the command. The range `KeyRange::default()` stands for
-//! all keys.
+//! A call is allowed by the user's roles or by its ACL rules. Those name Redis commands, so each call is checked as `get`,
+//! `set` or `del`.
 //!
 //! Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use bytes::Bytes;
-use quorate_acl::{Space, User};
-use quorate_model_etcd::messages::etcd::{Empty, TxnRequest};
-use quorate_model_etcd::messages::inner::{Create, Quota, State};
+use quorate_acl::{Rights, Space, User};
+use quorate_model_etcd::messages::etcd::{CompactionRequest, Empty, TxnRequest};
+use quorate_model_etcd::messages::inner::{Create, Quota, SetRetention, State};
 use quorate_model_etcd::{Error, Keys, Name, Operation, Read, Write, decode_answer};
 use quorate_proto::ordered::KeyRange;
-use quorate_proto::{Answer, ForwardBody};
-use quorate_store::{ReadFrom, Refusal};
+use quorate_proto::{Answer, BackupStep, Feature, ForwardBody, KeySpace, Manage, Query, Retention};
+use quorate_request::Address;
+use quorate_storage::StoreId;
+use quorate_store::{ReadFrom, Refusal, ShardRoute, Target};
 
+use crate::arguments::Invalid;
+pub use crate::etcd_auth::AuthCall;
 use crate::field::{Field, Row};
 use crate::gate::Forbidden;
-use crate::ordered::may_in;
-use crate::outcome::{Failed, Fault};
+use crate::ordered::{may_in, may_on};
+use crate::outcome::{Expected, Failed, Fault};
+use crate::request::Prepared;
 
 /// The quota of a key space that is created without one. It keeps a tenant that never compacts from filling the disks of all.
 pub const QUOTA_BYTES_DEFAULT: u64 = 8 << 30;
+
+/// The refusal of a request that [needs a newer cluster version](crate::Request::cluster_version).
+pub const TOO_EARLY: &str = "this works only once all nodes run this release and the upgrade is finished";
+
+const ALL_KEYS: Keys<'static> = Keys::From(b"");
 
 /// The key space that a call is for.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -42,6 +51,10 @@ pub enum Admin {
     Create(u64),
     /// Changes its quota.
     SetQuota(u64),
+    /// Gives it a retention of its own, or with `None` that of the cluster.
+    SetRetention(Option<Retention>),
+    /// Forgets its history before this revision.
+    Compact(i64),
     /// Deletes it. The [eviction](quorate_acl::Table::eviction) of its users must come first.
     Delete,
 }
@@ -61,6 +74,15 @@ impl Admin {
         }
     }
 
+    /// The cluster version from which the request may be made.
+    #[must_use]
+    pub fn cluster_version(self) -> u16 {
+        match self {
+            Self::SetRetention(_) => Feature::EtcdAdministration.since(),
+            _ => 0,
+        }
+    }
+
     /// The request for the store.
     #[must_use]
     pub fn body(self, name: &Name) -> ForwardBody {
@@ -74,10 +96,27 @@ impl Admin {
                 bytes,
                 ..Quota::default()
             }),
+            Self::SetRetention(retention) => Write::SetRetention(SetRetention {
+                retention: retention.map(Into::into),
+            }),
+            Self::Compact(revision) => Write::Compact(CompactionRequest {
+                revision,
+                physical: false,
+            }),
             Self::Delete => Write::Delete(Empty {}),
         };
         write.body(name.address())
     }
+}
+
+/// Parses the retention of a key space. `default` stands for that of the cluster.
+///
+/// # Errors
+/// The forms that there are.
+pub fn parse_retention(text: &str) -> Result<Option<Retention>, &'static str> {
+    (!text.eq_ignore_ascii_case("default"))
+        .then(|| text.parse())
+        .transpose()
 }
 
 /// The state of a key space, from the answer to an [`Admin`] request. `None` if there is no such key space.
@@ -93,6 +132,12 @@ pub fn describe(answer: Answer) -> Result<Option<Row>, Failed> {
         }
         Err(error) => return Err(Fault::Refused.because(format!("ERR {}", error.reason()))),
     };
+    Ok(Some(state_row(&state)))
+}
+
+/// What operators see of a key space.
+#[must_use]
+pub fn state_row(state: &State) -> Row {
     let conditions = [
         (state.is_deleted, "deleting"),
         (state.import.is_some(), "importing"),
@@ -102,7 +147,7 @@ pub fn describe(answer: Answer) -> Result<Option<Row>, Failed> {
     let condition = conditions
         .into_iter()
         .find_map(|(holds, name)| holds.then_some(name));
-    Ok(Some(vec![
+    vec![
         ("state", Field::Text(condition.unwrap_or("serving").into())),
         ("revision", Field::Number(state.revision.try_into().ok())),
         ("compacted", Field::Number(state.compacted.try_into().ok())),
@@ -112,7 +157,11 @@ pub fn describe(answer: Answer) -> Result<Option<Row>, Failed> {
             Field::Number(Some(state.quota_bytes).filter(|bytes| *bytes > 0)),
         ),
         ("leases", Field::Number(Some(state.leases))),
-    ]))
+        (
+            "retention",
+            Field::Text(state.effective_retention().to_string().into()),
+        ),
+    ]
 }
 
 /// A typed request about etcd's keys. The store's answer is passed on unchanged.
@@ -126,6 +175,12 @@ pub enum Call {
     Read(Read, ReadFrom),
     /// Writes.
     Write(Write),
+    /// Opens, reads or closes a view of all keys and leases at one revision.
+    View(BackupStep),
+    /// Makes this store the leader of the key space's shard.
+    MoveLeader(StoreId),
+    /// Reads or changes the key space's users and roles.
+    Auth(AuthCall),
 }
 
 impl Call {
@@ -145,10 +200,11 @@ impl Call {
     }
 
     pub(crate) fn authorize(&self, user: &User, name: &Name) -> Result<(), Forbidden> {
-        let may_run = |command| may_in(user, Space::Etcd(name), command, [], None);
+        let may_run = |command| may(user, name, command, None);
         // Facts that name no key, such as the revision, are open to readers and writers alike.
         let may_look_up = || may_run("set").or_else(|_| may_run("get"));
-        let may_delete_all = || may_in(user, Space::Etcd(name), "del", [], Some(&KeyRange::default()));
+        let may_delete_all = || may(user, name, "del", Some(ALL_KEYS));
+        let may_read_all = || may(user, name, "get", Some(ALL_KEYS));
         match self {
             Self::MayRead(ranges) => {
                 ranges
@@ -166,20 +222,20 @@ impl Call {
             Self::Read(Read::Events(query), _) => may_use(user, name, "get", &query.key, &query.range_end),
             // Which keys a lease has is not known yet, so listing them needs the right to read all. The front end avoids
             // that: it lists them under the node's own login, and then checks the client with `MayRead`.
-            Self::Read(Read::Lease(call) | Read::KeepAlive(call), _) if call.lists_keys => {
-                may_in(user, Space::Etcd(name), "get", [], Some(&KeyRange::default()))
-            }
+            Self::Read(Read::Lease(call) | Read::KeepAlive(call), _) if call.lists_keys => may_read_all(),
+            Self::Read(Read::Usage(_), _) | Self::View(_) => may_read_all(),
+            Self::Auth(call) => call.authorize(user, name),
             Self::Read(Read::State(_) | Read::Lease(_) | Read::Leases(_), _) => may_look_up(),
             Self::Read(Read::KeepAlive(_), _) | Self::Write(Write::Grant(_) | Write::Renew(_)) => {
                 may_run("set")
             }
             // Revoking a lease deletes its keys. A limited revocation names them, and fails if the lease has any other.
             Self::Write(Write::Revoke(revoke)) if revoke.is_limited => {
-                may_in(user, Space::Etcd(name), "del", &revoke.keys, None)
+                may_run("del")?;
+                (revoke.keys.iter()).try_for_each(|key| may(user, name, "del", Some(Keys::One(key))))
             }
-            Self::Write(Write::Revoke(_) | Write::Compact(_) | Write::Sweep(_) | Write::Expire(_)) => {
-                may_delete_all()
-            }
+            Self::Write(Write::Revoke(_) | Write::Compact(_) | Write::Sweep(_) | Write::Expire(_))
+            | Self::MoveLeader(_) => may_delete_all(),
             Self::Write(
                 Write::Clear(_)
                 | Write::Load(_)
@@ -189,25 +245,45 @@ impl Call {
                 | Write::Delete(_)
                 | Write::Purge(_)
                 | Write::Recover(_)
-                | Write::SetQuota(_),
+                | Write::SetQuota(_)
+                | Write::SetRetention(_)
+                | Write::Retain(_),
             ) => Admin::Delete.authorize(user),
         }
     }
 
     /// The request for the store. `None` if the store is not involved.
-    pub(crate) fn body(&self, to: &Destination) -> Option<ForwardBody> {
-        match self {
-            Self::MayRead(_) | Self::MayWrite(_) => None,
-            Self::Read(read, _) => Some(read.body_with_id(to.name.address(), to.id)),
-            Self::Write(write) => Some(write.body_with_id(to.name.address(), to.id)),
-        }
+    pub(crate) fn prepare(
+        &self,
+        to: &Destination,
+        routes: &[ShardRoute],
+    ) -> Result<Option<Prepared>, Invalid> {
+        let address = || Address::from_key(KeySpace::Etcd, to.name.address());
+        Ok(Some(Prepared::on_keys(match *self {
+            Self::MayRead(_) | Self::MayWrite(_) | Self::Auth(_) => return Ok(None),
+            Self::Read(ref read, _) => read.body_with_id(to.name.address(), to.id),
+            Self::Write(ref write) => write.body_with_id(to.name.address(), to.id),
+            Self::View(step) => ForwardBody::Read(Query::RawBackup {
+                start: address(),
+                step,
+            }),
+            Self::MoveLeader(to) => {
+                let route = routes.iter().find(|route| *route.span.start() == address());
+                let route = route.filter(|route| route.stores.contains(&to));
+                return Ok(Some(Prepared {
+                    target: Target::Shard(route.ok_or(Invalid("etcdserver: bad leader transferee"))?.shard),
+                    body: ForwardBody::Manage(Manage::Transfer { to }),
+                    expected: Expected::Change,
+                }));
+            }
+        })))
     }
 }
 
 /// Whether a user may put any key of a key space.
 #[must_use]
 pub fn may_write_all(user: &User, name: &Name) -> bool {
-    may_in(user, Space::Etcd(name), "set", [], Some(&KeyRange::default())).is_ok()
+    may(user, name, "set", Some(ALL_KEYS)).is_ok()
 }
 
 /// Both branches are checked, whichever will run.
@@ -236,18 +312,25 @@ fn authorize_txn(user: &User, name: &Name, txn: &TxnRequest) -> Result<(), Forbi
 }
 
 fn may_use(user: &User, name: &Name, command: &str, key: &Bytes, range_end: &Bytes) -> Result<(), Forbidden> {
-    let end = match Keys::of(key, range_end) {
-        Keys::One(_) => return may_in(user, Space::Etcd(name), command, [key], None),
-        Keys::From(_) => Bytes::new(),
-        Keys::Between(..) => range_end.clone(),
+    may(user, name, command, Some(Keys::of(key, range_end)))
+}
+
+/// Whether a user may run a command on all these keys; with `None`, on any key.
+fn may(user: &User, name: &Name, command: &str, keys: Option<Keys<'_>>) -> Result<(), Forbidden> {
+    let needed = Rights {
+        read: command == "get",
+        write: command != "get",
     };
-    may_in(
-        user,
-        Space::Etcd(name),
-        command,
-        [],
-        Some(&KeyRange::new(key.clone(), end)),
-    )
+    if user.has_role_for(name, keys, needed) {
+        return Ok(());
+    }
+    let (key, range) = match keys {
+        None => (None, None),
+        Some(Keys::One(key)) => (Some(key), None),
+        Some(Keys::From(start)) => (None, Some((start, &[][..]))),
+        Some(Keys::Between(start, end)) => (None, Some((start, end))),
+    };
+    may_on(user, Space::Etcd(name), command, key, range)
 }
 
 /// Whether a write has failed because a disk is full, for which etcd's clients know an error of its own.

@@ -10,6 +10,7 @@
 //! | [`arguments`] | parses ids, slots and tokens |
 //! | [`ordered`] | calls on ordered keys, and the permissions that they need |
 //! | [`etcd`] | the same for etcd's key space |
+//! | `etcd_auth` | the same for etcd's users and roles |
 //! | `outcome` | typed answers and failures |
 //! | `error_replies` | the error texts for refused requests and unknown outcomes |
 //! | `field` | rows with named fields |
@@ -23,6 +24,7 @@ pub mod etcd;
 pub mod ordered;
 
 mod audit;
+mod etcd_auth;
 mod field;
 mod gate;
 mod listing;

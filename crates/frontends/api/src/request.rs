@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use quorate_acl::{Space, User};
 use quorate_model_etcd::Name;
 use quorate_proto::{
-    ControlCommand, ControlQuery, ForwardBody, KeySpace, Manage, Op, PlacementCommand, Query,
-    SafePointCommand, Service, ShardLookup, Subject,
+    BackupStep, ControlCommand, ControlQuery, Feature, ForwardBody, KeySpace, Manage, Op, PlacementCommand,
+    Query, SafePointCommand, Service, ShardLookup, Subject,
 };
 use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
@@ -89,7 +89,36 @@ pub struct Prepared {
     pub expected: Expected,
 }
 
+impl Prepared {
+    /// A read or a write of ordered keys.
+    pub(crate) fn on_keys(body: ForwardBody) -> Self {
+        Self::at((Target::of_ordered(&body), body))
+    }
+
+    fn at((target, body): (Target, ForwardBody)) -> Self {
+        let expected = match body {
+            ForwardBody::Read(_) => Expected::Read,
+            _ => Expected::Write,
+        };
+        Self {
+            target,
+            body,
+            expected,
+        }
+    }
+}
+
 impl Request {
+    /// The cluster version from which the request may be made.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        match self {
+            Self::EtcdAdmin(_, admin) => admin.cluster_version(),
+            Self::Etcd(_, etcd::Call::Auth(etcd::AuthCall::Change(_))) => Feature::EtcdAdministration.since(),
+            _ => 0,
+        }
+    }
+
     /// Checks whether a user may make the request.
     ///
     /// # Errors
@@ -150,6 +179,19 @@ impl Request {
                     quoted(service).escape_ascii()
                 ));
             }
+            Self::Etcd(to, etcd::Call::Auth(etcd::AuthCall::Change(change))) => {
+                return Some(format!(
+                    "ETCD {} {}",
+                    to.name,
+                    quoted(change.to_string().as_bytes()).escape_ascii()
+                ));
+            }
+            Self::Etcd(to, etcd::Call::View(BackupStep::Open)) => {
+                return Some(format!("ETCD {} snapshot save", to.name));
+            }
+            Self::Etcd(to, etcd::Call::MoveLeader(store)) => {
+                return Some(format!("ETCD {} move-leader {store}", to.name));
+            }
             Self::Observe
             | Self::Survey(_)
             | Self::Stores(_)
@@ -165,6 +207,15 @@ impl Request {
             | Self::Plan(_) => return None,
             Self::EtcdAdmin(name, etcd::Admin::Create(quota)) => format!("ETCD CREATE {name} {quota}"),
             Self::EtcdAdmin(name, etcd::Admin::SetQuota(quota)) => format!("ETCD QUOTA {name} {quota}"),
+            Self::EtcdAdmin(name, etcd::Admin::SetRetention(Some(kept))) => {
+                format!("ETCD RETENTION {name} {kept}")
+            }
+            Self::EtcdAdmin(name, etcd::Admin::SetRetention(None)) => {
+                format!("ETCD RETENTION {name} default")
+            }
+            Self::EtcdAdmin(name, etcd::Admin::Compact(revision)) => {
+                format!("ETCD COMPACT {name} {revision}")
+            }
             Self::EtcdAdmin(name, etcd::Admin::Delete) => format!("ETCD DELETE {name}"),
             Self::Place(command) => format!("PLACE {}", placement_words(command).join(" ")),
             Self::SetStore(store, Service::Draining) => format!("STORE DRAIN {store}"),
@@ -208,14 +259,6 @@ impl Request {
             body: ForwardBody::Read(Query::Control(ControlQuery::Merge(border))),
             expected: Expected::Read,
         };
-        let on_keys = |(target, body)| Prepared {
-            target,
-            expected: match body {
-                ForwardBody::Read(_) => Expected::Read,
-                _ => Expected::Write,
-            },
-            body,
-        };
         Ok(Some(match self {
             Self::Observe | Self::Survey(_) => return Ok(None),
             Self::Stores(store) => list(store.map_or(ControlQuery::Stores, ControlQuery::FindStore)),
@@ -254,16 +297,9 @@ impl Request {
                     shards: shards.collect::<Result<_, _>>()?,
                 })
             }
-            Self::Ordered(call) => return Ok(call.into_body().map(on_keys)),
-            Self::EtcdAdmin(name, admin) => {
-                let body = admin.body(&name);
-                on_keys((Target::of_ordered(&body), body))
-            }
-            Self::Etcd(to, call) => {
-                return Ok(call
-                    .body(&to)
-                    .map(|body| on_keys((Target::of_ordered(&body), body))));
-            }
+            Self::Ordered(call) => return Ok(call.into_body().map(Prepared::at)),
+            Self::EtcdAdmin(name, admin) => Prepared::on_keys(admin.body(&name)),
+            Self::Etcd(to, call) => return call.prepare(&to, routes),
             Self::Malformed(_, invalid) => return Err(invalid),
         }))
     }

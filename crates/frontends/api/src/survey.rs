@@ -5,7 +5,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_proto::{HotKey, SAMPLED_ONE_IN, Seen, SlowCommand, StopReport, Subject};
+use quorate_model_etcd::Name;
+use quorate_proto::{HotKey, KeySpace, SAMPLED_ONE_IN, Seen, SlowCommand, StopReport, Subject};
+use quorate_request::Address;
 use quorate_storage::{ShardId, StoreId};
 use quorate_store::{ShardRoute, obstacles_to_stop};
 
@@ -155,17 +157,31 @@ fn slow((store, command): (StoreId, SlowCommand)) -> Row {
 }
 
 fn hot(key: HotKey, routes: &[ShardRoute]) -> Row {
-    let own = routes
-        .iter()
-        .find(|route| route.span.database() == Some(key.database));
-    let route = own.or_else(|| routes.iter().find(|route| route.span.slots().contains(&key.slot)));
-    vec![
-        ("key", Field::Text(key.text)),
-        ("database", Field::Number(Some(key.database.into()))),
+    let (mut text, mut key_space) = (key.text, None);
+    let route = if key.database == HotKey::OF_ETCD {
+        let name = text.split_to(text.iter().position(|byte| *byte == b' ').unwrap_or(0));
+        text = text.slice(text.len().min(1)..);
+        let start = Address::from_key(KeySpace::Etcd, Name::parse(&name).unwrap_or_default().address());
+        key_space = Some(("key-space", Field::Text(name)));
+        routes.iter().find(|route| *route.span.start() == start)
+    } else {
+        let own = routes
+            .iter()
+            .find(|route| route.span.database() == Some(key.database));
+        own.or_else(|| routes.iter().find(|route| route.span.slots().contains(&key.slot)))
+    };
+    let mut row = vec![
+        ("key", Field::Text(text)),
+        (
+            "database",
+            Field::Number(key_space.is_none().then_some(key.database.into())),
+        ),
         ("shard", Field::Number(route.map(|route| route.shard.0))),
         (
             "commands",
             Field::Number(Some(key.samples.saturating_mul(SAMPLED_ONE_IN))),
         ),
-    ]
+    ];
+    row.extend(key_space);
+    row
 }

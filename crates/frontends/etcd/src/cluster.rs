@@ -1,26 +1,35 @@
-//! What etcd's clients ask at their start and for health: members, status, alarms, versions and logins.
+//! What etcd's clients ask at their start and for health: members, status, alarms, hashes, versions and logins. Also
+//! moving the leader.
 
-use quorate_acl::Digest;
+use std::time::Duration;
+
+use quorate_acl::{DEFAULT, Digest};
 use quorate_api::etcd::{Call, Destination};
 use quorate_api::ordered::ReadFrom;
 use quorate_model_etcd::Read;
 use quorate_model_etcd::messages::etcd::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, AuthStatusResponse,
-    AuthenticateRequest, AuthenticateResponse, Done, Empty, HealthCheckResponse, Member, MemberListResponse,
-    StatusResponse,
+    AuthenticateRequest, AuthenticateResponse, Done, Empty, HashKVRequest, HashKVResponse, HashResponse,
+    HealthCheckResponse, Member, MemberListResponse, MoveLeaderRequest, StatusResponse,
 };
 use quorate_model_etcd::messages::inner::State;
+use quorate_storage::StoreId;
 use tonic::{Code, Status};
 
 use crate::node::Login;
-use crate::session::{Session, wall_ms};
+use crate::range;
+use crate::session::{Session, revision_of, wall_ms};
 use crate::tokens::TOKEN_MS;
 
 /// The version of etcd whose API is served. Clients choose their calls by it, and some parse it as three plain numbers.
 pub(crate) const VERSION: &str = "3.7.0";
 
+/// How often, and at what interval, a node looks whether it has learned of a moved leader.
+const LEADER_POLLS: usize = 100;
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// The state as the local replica has it, so that a node without a leader can still say how it is.
-async fn state(session: &Session) -> Result<State, Status> {
+pub(crate) async fn state(session: &Session) -> Result<State, Status> {
     session
         .read_serializable(Read::State(Empty {}), ReadFrom::Stale, |state: &State| {
             state.revision
@@ -102,11 +111,52 @@ pub(crate) async fn defragment(session: &Session, _: Empty) -> Result<Done, Stat
     })
 }
 
+pub(crate) async fn hash_kv(session: &Session, request: HashKVRequest) -> Result<HashKVResponse, Status> {
+    let (hash, header) = range::hash(session, request.revision).await?;
+    let state: State = session.read_linearizable(Read::State(Empty {})).await?;
+    Ok(HashKVResponse {
+        hash,
+        compact_revision: state.compacted,
+        hash_revision: if request.revision > 0 {
+            request.revision
+        } else {
+            revision_of(&header)
+        },
+        header,
+    })
+}
+
+pub(crate) async fn hash(session: &Session, _: Empty) -> Result<HashResponse, Status> {
+    let (hash, header) = range::hash(session, 0).await?;
+    Ok(HashResponse { header, hash })
+}
+
+/// Any node takes this call, not only the leader.
+pub(crate) async fn move_leader(session: &Session, request: MoveLeaderRequest) -> Result<Done, Status> {
+    session
+        .administer(Call::MoveLeader(StoreId(request.target_id)))
+        .await?;
+    // A client that asks this node for its status next expects the new leader.
+    for _ in 0..LEADER_POLLS {
+        if session.facts().leader == request.target_id {
+            break;
+        }
+        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+    }
+    Ok(Done {
+        header: session.header(0),
+    })
+}
+
+/// Authentication is off for a client that is served without a login.
 #[allow(clippy::unused_async, reason = "all methods have one form")]
 pub(crate) async fn auth_status(session: &Session, _: Empty) -> Result<AuthStatusResponse, Status> {
+    let is_anonymous = session
+        .user()
+        .is_ok_and(|user| user.name() == DEFAULT && user.is_open());
     Ok(AuthStatusResponse {
         header: session.header(0),
-        enabled: session.has_users(),
+        enabled: !is_anonymous,
     })
 }
 

@@ -85,7 +85,9 @@ impl Service for Session {
             }
             Handler::Stream(handler) => {
                 let requests = Requests::Grpc(Box::new(Inbox::new(request, session.is_closing.clone())));
-                handler(&session, requests, Responses::Grpc(outbox)).await?;
+                method
+                    .streamed(&session, handler, requests, Responses::Grpc(outbox))
+                    .await?;
                 if *session.is_closing.borrow() {
                     return Err(errors::stopping());
                 }

@@ -67,9 +67,16 @@ impl<B: http_body::Body<Data = Bytes, Error: Display> + Unpin> Incoming for B {}
 /// The response to a request.
 pub(crate) async fn answer(connection: &Session, request: Request<impl Incoming>) -> Response<Body> {
     let verb = request.method();
-    if matches!(*verb, Verb::GET | Verb::HEAD)
-        && let Some((status, text)) = probes::page(connection, request.uri()).await
-    {
+    let is_page = matches!(*verb, Verb::GET | Verb::HEAD);
+    if is_page && request.uri().path() == "/metrics" {
+        let mut response = match probes::metrics(connection, request.headers()).await {
+            Ok(text) => response(StatusCode::OK, Either::Left(text.into())),
+            Err(status) => return failure(&status, error_of_call),
+        };
+        let text = header::HeaderValue::from_static("text/plain; version=0.0.4");
+        response.headers_mut().insert(header::CONTENT_TYPE, text);
+        return response;
+    } else if is_page && let Some((status, text)) = probes::page(connection, request.uri()).await {
         return response(status, Either::Left(text.into()));
     }
     let method = match methods::by_json_path(request.uri().path()) {
@@ -127,8 +134,8 @@ async fn call(
                     }
                     Ok(())
                 };
-                let handle =
-                    async { Ok(handler(&session, Requests::Json(requests), Responses::Json(replies)).await) };
+                let (requests, responses) = (Requests::Json(requests), Responses::Json(replies));
+                let handle = async { Ok(method.streamed(&session, handler, requests, responses).await) };
                 let ended: Result<_, Status> = tokio::select! {
                     ended = async { tokio::try_join!(handle, translate) } => ended,
                     () = lines.closed() => return,

@@ -21,6 +21,8 @@ use crate::session::{Session, revision_of};
 
 /// The most comparisons and operations at all depths of a transaction, unless one list may have more.
 const ITEMS_MAX: usize = 1 << 14;
+/// The number of the field by which an operation is a transaction.
+pub(crate) const NESTED: u32 = 4;
 
 pub(crate) async fn txn(session: &Session, request: TxnRequest) -> Result<TxnResponse, Status> {
     let options = &session.server.options;
@@ -82,7 +84,6 @@ pub(crate) async fn encoded_txn(session: &Session, request: Bytes) -> Result<Txn
 
 /// Subtracts the items of an encoded transaction from `left`. `None` if there are more.
 fn count_items(txn: &[u8], left: &mut usize) -> Option<()> {
-    const NESTED: u32 = 4;
     let mut txns = vec![txn];
     while let Some(txn) = txns.pop() {
         for (number, item) in fields(txn) {
@@ -96,8 +97,15 @@ fn count_items(txn: &[u8], left: &mut usize) -> Option<()> {
     Some(())
 }
 
+/// The operations in both branches of an encoded transaction, each with its field's number in a `RequestOp`. Nested
+/// transactions are not entered.
+pub(crate) fn operations(txn: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    let items = fields(txn).filter(|(number, _)| *number != 1);
+    items.flat_map(|(_, item)| fields(item))
+}
+
 /// The fields of a message that have a length, up to the first that is malformed.
-fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+pub(crate) fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         loop {
             let (number, kind) = decode_key(&mut message).ok()?;

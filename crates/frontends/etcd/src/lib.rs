@@ -18,7 +18,10 @@
 //! | `leases` | grants, renewals and revocations |
 //! | `recipes` | locks and elections, built from the calls above |
 //! | `cluster`, `tokens` | members, status and logins; how long a login lasts |
-//! | `probes` | the pages for version and health |
+//! | `users` | users and roles |
+//! | `snapshot` | a key space as a file of etcd |
+//! | `probes` | the pages for version, health and metrics |
+//! | `timer` | measures each call |
 
 mod cluster;
 mod connection;
@@ -37,11 +40,15 @@ mod range;
 mod recipes;
 mod server;
 mod session;
+mod snapshot;
 mod subscription;
 mod tenant;
+mod timer;
 mod tokens;
+mod users;
 mod watch;
 
 pub use connection::serve;
 pub use node::{Caller, Facts, Login, Node, Options, Permit};
-pub use server::Server;
+pub use server::{Clients, Server};
+pub use timer::{Ended, ending};

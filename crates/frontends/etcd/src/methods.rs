@@ -1,7 +1,5 @@
 //! The table of etcd's methods: their paths for gRPC and for the JSON gateway, their messages, and their handlers.
 
-use std::time::Instant;
-
 use bytes::Bytes;
 use quorate_api::ordered::ReadFrom;
 use quorate_model_etcd::Error;
@@ -11,16 +9,41 @@ use tonic::{Code, Status};
 
 use crate::exchange::{Requests, Responses};
 use crate::session::Session;
-use crate::{cluster, errors, kv, leases, range, recipes, watch};
+use crate::timer::{Timer, ending};
+use crate::{cluster, errors, kv, leases, range, recipes, snapshot, users, watch};
 
 pub(crate) struct Method {
     /// Its path for gRPC, without the package.
-    name: &'static str,
+    pub(crate) name: &'static str,
     /// Its path in the gateway, after the version.
     json_path: &'static str,
     /// The names of its request and its response.
     pub(crate) messages: [&'static str; 2],
+    pub(crate) kind: Kind,
     pub(crate) handler: Handler,
+}
+
+/// How a method counts in the metrics, and whether it needs a login.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// It reads the keys that the first field of its request names.
+    ReadsKeys,
+    /// It changes them.
+    WritesKeys,
+    /// It reads or writes, by its operations.
+    Txn,
+    /// It reads keys or leases.
+    Reads,
+    /// It changes keys or leases.
+    Writes,
+    /// It is about neither.
+    Other,
+    /// It waits for another client, or goes through the whole key space.
+    Long,
+    /// A stream that lasts as long as its client wants. It is not counted.
+    Endless,
+    /// It needs no login.
+    Anonymous,
 }
 
 type Unary = fn(&Session, Bytes) -> Pending<'_, Result<Reply, Status>>;
@@ -31,15 +54,16 @@ pub(crate) enum Handler {
     Stream(Streaming),
 }
 
-// A row is: gRPC path, gateway path (empty if there is none), request, response, kind and handler. A `unary`
+// A row is: gRPC path, gateway path (empty if there is none), request, response, kind, form and handler. A `unary`
 // handler gets its request decoded, an `encoded` one gets the bytes, and a `stream` gets the call's streams.
 macro_rules! methods {
-    ($($name:literal, $json_path:literal, $request:ident, $response:ident, $kind:ident $handler:path;)*) => {
+    ($($name:literal, $json_path:literal, $request:ident, $response:ident, $kind:ident, $form:ident $handler:path;)*) => {
         &[$(Method {
             name: $name,
             json_path: $json_path,
             messages: [stringify!($request), stringify!($response)],
-            handler: methods!(@$kind $handler),
+            kind: Kind::$kind,
+            handler: methods!(@$form $handler),
         }),*]
     };
     (@unary $handler:path) => {
@@ -54,32 +78,51 @@ macro_rules! methods {
 }
 
 static METHODS: &[Method] = methods! {
-    "KV/Range", "kv/range", RangeRequest, RangeResponse, unary range::unary;
-    "KV/Txn", "kv/txn", TxnRequest, TxnResponse, encoded kv::encoded_txn;
-    "KV/Put", "kv/put", PutRequest, PutResponse, unary kv::put;
-    "KV/DeleteRange", "kv/deleterange", DeleteRangeRequest, DeleteRangeResponse, unary kv::delete;
-    "KV/RangeStream", "", RangeRequest, RangeStreamResponse, stream range::stream;
-    "KV/Compact", "kv/compaction", CompactionRequest, Done, unary kv::compact;
-    "Watch/Watch", "watch", WatchRequest, WatchResponse, stream watch::serve;
-    "Lease/LeaseGrant", "lease/grant", LeaseGrantRequest, LeaseGrantResponse, unary leases::grant;
-    "Lease/LeaseRevoke", "lease/revoke", LeaseId, Done, unary leases::revoke;
-    "Lease/LeaseKeepAlive", "lease/keepalive", LeaseId, LeaseGrantResponse, stream leases::keep_alive;
-    "Lease/LeaseTimeToLive", "lease/timetolive", LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, unary leases::time_to_live;
-    "Lease/LeaseLeases", "lease/leases", Empty, LeaseLeasesResponse, unary leases::list;
-    "Lock/Lock", "lock/lock", LockRequest, LockResponse, unary recipes::lock;
-    "Lock/Unlock", "lock/unlock", UnlockRequest, Done, unary recipes::unlock;
-    "Election/Campaign", "election/campaign", CampaignRequest, CampaignResponse, unary recipes::campaign;
-    "Election/Proclaim", "election/proclaim", ProclaimRequest, Done, unary recipes::proclaim;
-    "Election/Leader", "election/leader", LeaderRequest, LeaderResponse, unary recipes::leader;
-    "Election/Observe", "election/observe", LeaderRequest, LeaderResponse, stream recipes::observe;
-    "Election/Resign", "election/resign", ResignRequest, Done, unary recipes::resign;
-    "Cluster/MemberList", "cluster/member/list", Empty, MemberListResponse, unary cluster::members;
-    "Maintenance/Status", "maintenance/status", Empty, StatusResponse, unary cluster::status;
-    "Maintenance/Alarm", "maintenance/alarm", AlarmRequest, AlarmResponse, unary cluster::alarm;
-    "Maintenance/Defragment", "maintenance/defragment", Empty, Done, unary cluster::defragment;
-    "Auth/AuthStatus", "auth/status", Empty, AuthStatusResponse, unary cluster::auth_status;
-    "Auth/Authenticate", "auth/authenticate", AuthenticateRequest, AuthenticateResponse, unary cluster::authenticate;
-    "Health/Check", "", Empty, HealthCheckResponse, unary cluster::health;
+    "KV/Range", "kv/range", RangeRequest, RangeResponse, ReadsKeys, unary range::unary;
+    "KV/Txn", "kv/txn", TxnRequest, TxnResponse, Txn, encoded kv::encoded_txn;
+    "KV/Put", "kv/put", PutRequest, PutResponse, WritesKeys, unary kv::put;
+    "KV/DeleteRange", "kv/deleterange", DeleteRangeRequest, DeleteRangeResponse, WritesKeys, unary kv::delete;
+    "KV/RangeStream", "", RangeRequest, RangeStreamResponse, Reads, stream range::stream;
+    "KV/Compact", "kv/compaction", CompactionRequest, Done, Writes, unary kv::compact;
+    "Watch/Watch", "watch", WatchRequest, WatchResponse, Endless, stream watch::serve;
+    "Lease/LeaseGrant", "lease/grant", LeaseGrantRequest, LeaseGrantResponse, Writes, unary leases::grant;
+    "Lease/LeaseRevoke", "lease/revoke", LeaseId, Done, Writes, unary leases::revoke;
+    "Lease/LeaseKeepAlive", "lease/keepalive", LeaseId, LeaseGrantResponse, Endless, stream leases::keep_alive;
+    "Lease/LeaseTimeToLive", "lease/timetolive", LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Reads, unary leases::time_to_live;
+    "Lease/LeaseLeases", "lease/leases", Empty, LeaseLeasesResponse, Reads, unary leases::list;
+    "Lock/Lock", "lock/lock", LockRequest, LockResponse, Long, unary recipes::lock;
+    "Lock/Unlock", "lock/unlock", UnlockRequest, Done, WritesKeys, unary recipes::unlock;
+    "Election/Campaign", "election/campaign", CampaignRequest, CampaignResponse, Long, unary recipes::campaign;
+    "Election/Proclaim", "election/proclaim", ProclaimRequest, Done, Writes, unary recipes::proclaim;
+    "Election/Leader", "election/leader", LeaderRequest, LeaderResponse, ReadsKeys, unary recipes::leader;
+    "Election/Observe", "election/observe", LeaderRequest, LeaderResponse, Endless, stream recipes::observe;
+    "Election/Resign", "election/resign", ResignRequest, Done, Writes, unary recipes::resign;
+    "Cluster/MemberList", "cluster/member/list", Empty, MemberListResponse, Other, unary cluster::members;
+    "Maintenance/Status", "maintenance/status", Empty, StatusResponse, Other, unary cluster::status;
+    "Maintenance/Alarm", "maintenance/alarm", AlarmRequest, AlarmResponse, Other, unary cluster::alarm;
+    "Maintenance/Defragment", "maintenance/defragment", Empty, Done, Other, unary cluster::defragment;
+    "Maintenance/Snapshot", "maintenance/snapshot", Empty, SnapshotResponse, Long, stream snapshot::serve;
+    "Maintenance/HashKV", "maintenance/hashkv", HashKVRequest, HashKVResponse, Long, unary cluster::hash_kv;
+    "Maintenance/Hash", "maintenance/hash", Empty, HashResponse, Long, unary cluster::hash;
+    "Maintenance/MoveLeader", "maintenance/transfer-leadership", MoveLeaderRequest, Done, Other, unary cluster::move_leader;
+    "Auth/AuthEnable", "auth/enable", Empty, Done, Other, unary users::enable;
+    "Auth/AuthDisable", "auth/disable", Empty, Done, Other, unary users::disable;
+    "Auth/UserAdd", "auth/user/add", AuthUserAddRequest, Done, Other, unary users::add;
+    "Auth/UserGet", "auth/user/get", AuthName, AuthRolesResponse, Other, unary users::get;
+    "Auth/UserList", "auth/user/list", Empty, AuthUserListResponse, Other, unary users::list;
+    "Auth/UserDelete", "auth/user/delete", AuthName, Done, Other, unary users::delete;
+    "Auth/UserChangePassword", "auth/user/changepw", AuthUserChangePasswordRequest, Done, Other, unary users::change_password;
+    "Auth/UserGrantRole", "auth/user/grant", AuthUserGrantRoleRequest, Done, Other, unary users::grant_role;
+    "Auth/UserRevokeRole", "auth/user/revoke", AuthUserRevokeRoleRequest, Done, Other, unary users::revoke_role;
+    "Auth/RoleAdd", "auth/role/add", AuthName, Done, Other, unary users::add_role;
+    "Auth/RoleGet", "auth/role/get", AuthRole, AuthRoleGetResponse, Other, unary users::get_role;
+    "Auth/RoleList", "auth/role/list", Empty, AuthRolesResponse, Other, unary users::list_roles;
+    "Auth/RoleDelete", "auth/role/delete", AuthRole, Done, Other, unary users::delete_role;
+    "Auth/RoleGrantPermission", "auth/role/grant", AuthRoleGrantPermissionRequest, Done, Other, unary users::grant_permission;
+    "Auth/RoleRevokePermission", "auth/role/revoke", AuthRoleRevokePermissionRequest, Done, Other, unary users::revoke_permission;
+    "Auth/AuthStatus", "auth/status", Empty, AuthStatusResponse, Anonymous, unary cluster::auth_status;
+    "Auth/Authenticate", "auth/authenticate", AuthenticateRequest, AuthenticateResponse, Anonymous, unary cluster::authenticate;
+    "Health/Check", "", Empty, HealthCheckResponse, Anonymous, unary cluster::health;
 };
 
 /// What to use instead of the methods that are not served, by how their paths begin for gRPC and in the gateway.
@@ -88,26 +131,6 @@ const ADVICE: &[(&str, &str, &str)] = &[
         "Cluster/",
         "cluster/",
         "add a node with `quorate serve --join`, and remove one with `quorate ctl store`",
-    ),
-    (
-        "Auth/",
-        "auth/",
-        "manage users with ACL SETUSER on the Redis port",
-    ),
-    (
-        "Maintenance/Snapshot",
-        "maintenance/snapshot",
-        "take a backup with `quorate backup`",
-    ),
-    (
-        "Maintenance/MoveLeader",
-        "maintenance/transfer",
-        "move a leader with `quorate ctl transfer`",
-    ),
-    (
-        "Maintenance/Hash",
-        "maintenance/hash",
-        "compare replicas with `quorate debug digest`",
     ),
     (
         "Maintenance/Downgrade",
@@ -172,12 +195,12 @@ impl Method {
         const REFUSED_WATCH_BYTES_MAX: usize = 24 << 10;
         // As in etcd, a request that is a little too large is read, and gets an error that its client recognizes.
         const EXCESS_BYTES: usize = 512 << 10;
-        if self.name.starts_with("Auth/") || self.name.starts_with("Health/") {
-            let session = connection.anonymous(headers);
+        if self.kind == Kind::Anonymous {
+            let session = (connection.with_token(headers)).unwrap_or_else(|_| connection.anonymous(headers));
             session.check_leader().await?;
             return Ok((session, WITHOUT_LOGIN_BYTES_MAX));
         }
-        let mut session = match connection.logged_in(headers).await {
+        let mut session = match async { connection.with_token(headers)?.logged_in().await }.await {
             // Clients log in again when a watch is refused, but not when its stream fails.
             Err(status) if self.name == "Watch/Watch" && errors::needs_login(&status) => {
                 let session = Session {
@@ -204,6 +227,18 @@ impl Method {
         ))
     }
 
+    /// Runs a streaming call, and counts it.
+    pub(crate) async fn streamed<'a>(
+        &self,
+        session: &'a Session,
+        handler: Streaming,
+        requests: Requests,
+        responses: Responses<'a>,
+    ) -> Result<(), Status> {
+        let timer = Timer::start(session, self, Bytes::new());
+        timer.end(handler(session, requests, responses).await)
+    }
+
     /// Runs a unary call, and counts it.
     pub(crate) async fn timed(
         &self,
@@ -211,7 +246,7 @@ impl Method {
         handler: Unary,
         request: Bytes,
     ) -> Result<Reply, Status> {
-        let began = Instant::now();
+        let timer = Timer::start(session, self, request.clone());
         let replied = match handler(session, request.clone()).await {
             // The key space was deleted, perhaps long before this call, and another may have its name.
             Err(status) if errors::is(&status, Error::UnknownKeySpace) => {
@@ -223,16 +258,10 @@ impl Method {
             }
             replied => replied,
         };
-        let replied = replied.and_then(|reply| reply.held(&session.budget));
-        let ending = match replied.as_ref().map_err(Status::code) {
-            Ok(_) => Ending::Ok,
-            Err(Code::Unavailable | Code::Internal | Code::ResourceExhausted) => Ending::Failed,
-            Err(_) => Ending::Refused,
-        };
-        session.server.node.count(self.name, ending, began.elapsed());
+        let replied = timer.end(replied.and_then(|reply| reply.held(&session.budget)));
         // etcd's locks and elections pass on the refusals of their inner calls without a code.
         let is_recipe = self.name.starts_with("Lock/") || self.name.starts_with("Election/");
-        replied.map_err(|status| match ending {
+        replied.map_err(|status| match ending(status.code()) {
             Ending::Refused if is_recipe && status.code() != Code::Unauthenticated => {
                 Status::unknown(status.message())
             }

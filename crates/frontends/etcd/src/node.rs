@@ -9,7 +9,10 @@ use quorate_acl::{Digest, Origin, Table};
 use quorate_api::Outcome;
 use quorate_api::etcd::{Call, Destination};
 use quorate_model_etcd::Name;
-use quorate_tikv::{Ending, Pending};
+use quorate_model_etcd::messages::inner::State;
+use quorate_tikv::Pending;
+
+use crate::timer::Ended;
 
 /// A place among the calls in progress, until it is dropped.
 pub type Permit = Arc<dyn Send + Sync>;
@@ -27,8 +30,10 @@ pub trait Node: Send + Sync {
     fn has_shard(&self, name: &Name) -> bool;
     /// The ids of the nodes that serve etcd's clients, each with its `host:port`.
     fn members(&self) -> Vec<(u64, String)>;
-    /// Records a finished call in the metrics.
-    fn count(&self, method: &'static str, ending: Ending, took: Duration);
+    /// Records a call in the metrics, the slow log and the hot keys.
+    fn count(&self, call: &Ended<'_>);
+    /// The metrics under etcd's names, in Prometheus's text format: the node's, and those of this key space.
+    fn metrics(&self, key_space: Option<(&Name, &State)>) -> String;
     /// Waits until the node, which is shutting down, wants its clients to leave.
     fn closing(&self) -> Pending<'_, ()>;
 }

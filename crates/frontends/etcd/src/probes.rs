@@ -1,14 +1,60 @@
-//! etcd's pages for its version and its health, which need no login.
+//! etcd's pages for its version and its health, which need no login, and for its metrics.
 
-use http::{StatusCode, Uri};
+use std::time::Duration;
+
+use data_encoding::BASE64;
+use http::{HeaderMap, StatusCode, Uri, header};
+use quorate_acl::Digest;
 use quorate_api::ordered::ReadFrom;
 use quorate_model_etcd::Read;
 use quorate_model_etcd::messages::etcd::Empty;
 use quorate_model_etcd::messages::inner::State;
 use serde_json::json;
+use tonic::{Code, Status};
 
-use crate::cluster::VERSION;
+use crate::cluster::{self, VERSION};
+use crate::node::Login;
 use crate::session::Session;
+
+/// Less than the usual timeout of a scrape.
+const STATE_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The figures of the node, and those of the client's key space.
+///
+/// A client without a login gets the first alone. So does any other while its key space cannot be read, because the alerts
+/// on a missing leader need a page most then.
+pub(crate) async fn metrics(connection: &Session, headers: &HeaderMap) -> Result<String, Status> {
+    let mut session = connection.anonymous(headers);
+    match basic_login(headers) {
+        Some(login) => session.caller.login = login,
+        None => session = connection.with_token(headers)?,
+    }
+    let has_login = !matches!(session.caller.login, Login::None);
+    let read = async {
+        let session = session.logged_in().await?;
+        Ok::<_, Status>((cluster::state(&session).await?, session))
+    };
+    let node = &connection.server.node;
+    match tokio::time::timeout(STATE_WAIT_MAX, read).await {
+        Ok(Ok((state, session))) => Ok(node.metrics(Some((&session.tenant.key_space.name, &state)))),
+        Ok(Err(status)) if has_login && status.code() != Code::Unavailable => Err(status),
+        _ => Ok(node.metrics(None)),
+    }
+}
+
+/// Prometheus can send a name and a password, but cannot fetch a token.
+fn basic_login(headers: &HeaderMap) -> Option<Login> {
+    let encoded = headers
+        .get(header::AUTHORIZATION)?
+        .as_bytes()
+        .strip_prefix(b"Basic ")?;
+    let text = BASE64.decode(encoded).ok()?;
+    let colon = text.iter().position(|byte| *byte == b':')?;
+    Some(Login::Password(
+        text[..colon].to_vec(),
+        Digest::of(&text[colon + 1..]),
+    ))
+}
 
 /// `None` if there is no such page.
 ///

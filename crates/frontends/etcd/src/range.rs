@@ -6,7 +6,9 @@
 //! served some pages meanwhile, it counts only the keys of those pages, and subtracts them.
 
 use quorate_api::ordered::ReadFrom;
-use quorate_model_etcd::messages::etcd::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
+use quorate_model_etcd::messages::etcd::{
+    KeyValue, RangeRequest, RangeResponse, ResponseHeader, SortOrder, SortTarget,
+};
 use quorate_model_etcd::messages::inner::{RangePage, RangeQuery};
 use quorate_model_etcd::{Error, Keys, Read, check_range};
 use quorate_tikv::transport::{Reply, Spool};
@@ -219,6 +221,26 @@ pub(crate) async fn stream(
         responses.send(session, spool.finish()?.nested(PART)).await?;
     }
     Ok(())
+}
+
+/// The CRC-32C of all keys at a revision, with their values, revisions, versions and leases; and the header of the first
+/// page. The pages come from the node's own replica if it has one, so the hashes of several nodes compare their replicas.
+pub(crate) async fn hash(session: &Session, revision: i64) -> Result<(u32, Option<ResponseHeader>), Status> {
+    let [key, range_end] = Keys::with_prefix(b"").map(Into::into);
+    let request = RangeRequest {
+        key,
+        range_end,
+        revision,
+        ..RangeRequest::default()
+    };
+    // etcdctl does not show a hash of 0, which an empty key space would get otherwise.
+    let (mut pages, mut hash) = (Pages::new(session, request)?, crc32c::crc32c(b"key"));
+    while pages.rest.is_some() {
+        for pair in pages.next().await? {
+            hash = crc32c::crc32c_append(hash, &prost::Message::encode_length_delimited_to_vec(&pair));
+        }
+    }
+    Ok((hash, pages.summary.header))
 }
 
 /// The first page of a range, for the front end's own small reads.

@@ -9,10 +9,23 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use quorate_api::etcd::Destination;
 use quorate_model_etcd::Name;
 use quorate_tikv::Memory;
+use tokio::sync::Semaphore;
 
 use crate::node::{Facts, Node, Options};
 use crate::tenant::{Resources, Tenant};
 use crate::tokens::Prolonged;
+
+/// So many snapshot files are built at a time. Each takes some tens of MiB for sorting.
+const SNAPSHOTS_MAX: usize = 2;
+
+/// What the clients of one key space have open on a node.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct Clients {
+    /// Their connections.
+    pub connections: usize,
+    /// Their watches.
+    pub watches: usize,
+}
 
 /// The front end of one node.
 pub struct Server {
@@ -24,6 +37,7 @@ pub struct Server {
     /// How many key spaces are polled for events.
     pub(crate) polls: AtomicUsize,
     pub(crate) tokens: Mutex<Prolonged>,
+    pub(crate) snapshots: Semaphore,
     resources: Resources,
     /// The key spaces that clients have used. Their ids may be out of date, which the shard then tells.
     tenants: RwLock<BTreeMap<Name, Arc<Tenant>>>,
@@ -40,29 +54,37 @@ impl Server {
             anonymous: Tenant::new(Destination::default(), &resources),
             polls: AtomicUsize::new(0),
             tokens: Mutex::default(),
+            snapshots: Semaphore::new(SNAPSHOTS_MAX),
             resources,
             tenants: RwLock::default(),
         })
     }
 
-    /// The key spaces that have watches on this node, each with their number.
-    pub fn watches(&self) -> Vec<(Name, usize)> {
+    /// The key spaces that have had clients on this node, and still have their shards.
+    pub fn clients(&self) -> BTreeMap<Name, Clients> {
+        let of = |tenant: &Tenant| Clients {
+            connections: tenant.connections.used(),
+            watches: tenant.watches.used(),
+        };
         let tenants = self.tenants();
-        let counts = tenants
-            .iter()
-            .map(|(name, tenant)| (name.clone(), tenant.watches.used()));
-        counts.filter(|(_, count)| *count > 0).collect()
+        let existing = tenants.iter().filter(|(name, _)| self.node.has_shard(name));
+        existing
+            .map(|(name, tenant)| (name.clone(), of(tenant)))
+            .collect()
     }
 
-    /// How many watches have events to send.
-    pub fn slow_watches(&self) -> usize {
+    /// How many watches have events to send, in one key space or in all.
+    pub fn slow_watches(&self, only: Option<&Name>) -> usize {
         let tenants = Vec::from_iter(self.tenants().values().cloned());
-        tenants.iter().map(|tenant| tenant.feed().behind()).sum()
+        let wanted = tenants
+            .iter()
+            .filter(|tenant| only.is_none_or(|name| tenant.key_space.name == *name));
+        wanted.map(|tenant| tenant.feed().behind()).sum()
     }
 
-    /// The state of the node and of the default key space's shard.
-    pub fn facts(&self) -> Facts {
-        self.node.facts(&Name::DEFAULT)
+    /// The state of the node and of a key space's shard.
+    pub fn facts(&self, name: &Name) -> Facts {
+        self.node.facts(name)
     }
 
     fn tenants(&self) -> RwLockReadGuard<'_, BTreeMap<Name, Arc<Tenant>>> {

@@ -72,9 +72,8 @@ impl Session {
         }
     }
 
-    /// The session of a call with these headers. It fails if the client cannot have a user, so that such a client gets no
-    /// memory for its request.
-    pub(crate) async fn logged_in(&self, headers: &HeaderMap) -> Result<Self, Status> {
+    /// The same, with the login of the call's token if it has one.
+    pub(crate) fn with_token(&self, headers: &HeaderMap) -> Result<Self, Status> {
         let mut session = self.anonymous(headers);
         let token = [
             "token",
@@ -94,32 +93,34 @@ impl Session {
             }
             session.caller.login = Login::Password(name, password);
         }
-        let user = session.user()?;
+        Ok(session)
+    }
+
+    /// Goes on in the key space of the client's user. It fails if the client cannot have a user, so that such a client gets no
+    /// memory for its request.
+    pub(crate) async fn logged_in(mut self) -> Result<Self, Status> {
+        let user = self.user()?;
         let name = user.etcd_key_space().cloned().unwrap_or_default();
-        session.enter(self.server.tenant(&name));
+        self.enter(self.server.tenant(&name));
         if user.etcd_key_space().is_some() {
             // The id in memory, and the local replica, may be those of a deleted tenant with the same name.
             let users = self.server.node.users();
-            if !session.tenant.is_confirmed_for(&users) {
-                Box::pin(session.find_tenant(ReadFrom::Follower)).await?;
-                session.tenant.confirm_for(&users);
+            if !self.tenant.is_confirmed_for(&users) {
+                Box::pin(self.find_tenant(ReadFrom::Follower)).await?;
+                self.tenant.confirm_for(&users);
             }
-        } else if session.tenant.key_space.id.is_none()
+        } else if self.tenant.key_space.id.is_none()
             // The local replica is asked first, so that a node without a leader can say how it is.
-            && Box::pin(session.find_tenant(ReadFrom::Stale)).await.is_err()
+            && Box::pin(self.find_tenant(ReadFrom::Stale)).await.is_err()
         {
-            Box::pin(session.find_tenant(ReadFrom::Follower)).await?;
+            Box::pin(self.find_tenant(ReadFrom::Follower)).await?;
         }
-        if self
-            .slot
-            .get_or_init(|| session.tenant.connections.take())
-            .is_none()
-        {
+        if self.slot.get_or_init(|| self.tenant.connections.take()).is_none() {
             return Err(Status::unavailable(format!(
                 "quorate: the key space {name} has too many connections to this node"
             )));
         }
-        Ok(session)
+        Ok(self)
     }
 
     /// The user that the client claims to be. The workers check its password.
@@ -132,7 +133,7 @@ impl Session {
             Login::Certificate(name) => users.get(name.as_bytes()).filter(|user| user.accepts_certificate()).ok_or_else(|| {
                 Status::permission_denied(format!("quorate: the client certificate is for {name:?}, which is no enabled user; see ACL SETUSER"))
             }),
-            Login::None | Login::ThisNode => Some(users.default_user()).filter(|user| user.is_open()).ok_or_else(errors::no_login),
+            Login::None | Login::ThisNode => Some(users.default_user()).filter(|_| users.is_open_to_etcd()).ok_or_else(errors::no_login),
         };
         match user? {
             user if self.caller.origin.is_stranger
@@ -238,6 +239,15 @@ impl Session {
         self.attempt(to, call).await.map_err(|failed| self.status(failed))
     }
 
+    /// A call that changes users or moves a leader. Its refusals have etcd's code for a failed precondition.
+    pub(crate) async fn administer(&self, call: Call) -> Result<Done, Status> {
+        let attempt = self.attempt(self.tenant.key_space.clone(), call).await;
+        attempt.map_err(|failed| match failed.fault {
+            Fault::Refused => Status::failed_precondition(failed.text),
+            _ => self.status(failed),
+        })
+    }
+
     async fn attempt(&self, to: Destination, call: Call) -> Result<Done, Failed> {
         let permit = timeout(self.server.options.wait_max, self.tenant.permit(&call)).await;
         let permit = permit.map_err(|_| Fault::Unavailable.because("too many calls are under way"))?;
@@ -250,7 +260,7 @@ impl Session {
 
     /// A call that needs a majority. The store refuses it at once while there is none, but etcd's clients expect it to wait
     /// for a short outage to end. So it is repeated, as long as it certainly has had no effect.
-    async fn call_majority(&self, call: Call) -> Result<Done, Status> {
+    pub(crate) async fn call_majority(&self, call: Call) -> Result<Done, Status> {
         let until = Instant::now() + self.server.options.wait_max / 2;
         loop {
             let failed = match self.attempt(self.tenant.key_space.clone(), call.clone()).await {
@@ -372,7 +382,7 @@ impl Session {
     }
 }
 
-fn decode<M: Message + Default>(done: Done) -> Result<M, Status> {
+pub(crate) fn decode<M: Message + Default>(done: Done) -> Result<M, Status> {
     match done {
         Done::Answer(answer) => decode_answer(answer).map_err(refusal),
         _ => Err(refusal(Error::Malformed)),

@@ -78,6 +78,8 @@ pub(crate) struct Tenant {
     counts: Mutex<BTreeMap<RangeAt, i64>>,
     pub(crate) memory: Arc<Usage>,
     pub(crate) translations: Semaphore,
+    /// One snapshot file at a time takes space on the disk, until it is sent.
+    pub(crate) snapshots: Semaphore,
     pub(crate) watches: Arc<Share>,
     pub(crate) connections: Arc<Share>,
     /// The calls that have a place or compete for one. They are at most half of the shared places.
@@ -105,6 +107,7 @@ impl Tenant {
             counts: Mutex::default(),
             memory: Arc::default(),
             translations: Semaphore::new(TRANSLATIONS),
+            snapshots: Semaphore::new(1),
             watches: share(&shared.watches),
             connections: share(&shared.connections),
             admitted_calls: Arc::new(Semaphore::new(shared.calls_max / 2)),
@@ -145,6 +148,7 @@ impl Tenant {
             {
                 self.queue(factor * RANGE_WEIGHT).await
             }
+            Call::View(_) => self.queue(factor * RANGE_WEIGHT).await,
             _ => self.queue(1).await,
         }
     }

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use crate::command_stats::CommandCounters;
 use crate::histogram::Histogram;
 
-/// Redis's groups of commands.
-const FAMILIES: [&str; 19] = [
+/// Redis's groups of commands, and the other protocols.
+const FAMILIES: [&str; 21] = [
     "server",
     "bitmap",
     "cluster",
@@ -30,8 +30,11 @@ const FAMILIES: [&str; 19] = [
     "json",
     "bloom",
     "search",
+    "etcd",
+    "tikv",
 ];
-const ACCESSES: [&str; 3] = ["read", "write", "other"];
+/// The names of the kinds of [`Access`].
+pub const ACCESSES: [&str; 3] = ["read", "write", "other"];
 /// The capacity that an idle session (a connection's state) keeps for answered commands.
 const CALLS_KEPT: usize = 16;
 /// How many calls of one command [`Throttle`] lets into the slow log each second.
@@ -204,6 +207,13 @@ impl Latencies {
             accesses.map(move |(access, histogram)| (family, access, histogram))
         });
         all.filter(|(family, access, of)| of.count() > 0 || *family == "string" && *access != "other")
+    }
+
+    /// Records a call of another protocol than Redis's, whose name is its family.
+    pub fn record(&mut self, family: &str, access: Access, took_us: u64) {
+        if let Some(class) = Class::of(family, access) {
+            self.0[usize::from(class.family)][access as usize].record(took_us, 1);
+        }
     }
 
     /// Adds the histograms of another worker.

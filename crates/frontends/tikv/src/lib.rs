@@ -65,7 +65,7 @@ pub use http2::Socket;
 pub use map::{Map, Reach};
 pub use session::{Node, Pending, Unknown};
 pub use temp_file::Disk;
-pub use timer::Ending;
+pub use timer::{Effect, Ending};
 
 /// gRPC without any methods: connections, messages and their memory. The front end for etcd's clients uses it too.
 pub mod transport {
@@ -75,4 +75,5 @@ pub mod transport {
     pub use crate::inbox::{Inbox, Metered};
     pub use crate::outbox::Outbox;
     pub use crate::reply::{Overflow, Reply, Spool};
+    pub use crate::temp_file::blocking;
 }

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -25,6 +25,28 @@ pub struct Disk {
     pub reserved_bytes: u64,
     /// The most open files. One connection may have a quarter of them.
     pub files_max: usize,
+}
+
+impl Budget {
+    /// The directory for temporary files that the caller makes itself.
+    ///
+    /// # Errors
+    /// If it has no room for so many more bytes.
+    pub fn temporary_directory(&self, bytes: u64) -> io::Result<&Path> {
+        let disk = self.disk()?;
+        disk.check_room(bytes)?;
+        Ok(&disk.directory)
+    }
+}
+
+impl Disk {
+    fn check_room(&self, bytes: u64) -> io::Result<()> {
+        let space = rustix::fs::statvfs(&self.directory)?;
+        match bytes > (space.f_bavail * space.f_frsize).saturating_sub(self.reserved_bytes) {
+            true => Err(io::Error::other("the node's disk has too little free space")),
+            false => Ok(()),
+        }
+    }
 }
 
 /// The temporary files of a node, or of a connection.
@@ -65,14 +87,11 @@ impl TempFile {
     pub(crate) async fn append(self: &Arc<Self>, chunk: Bytes) -> io::Result<Range<usize>> {
         let this = Arc::clone(self);
         blocking(move || {
-            let (space, usage) = (rustix::fs::fstatvfs(this.file())?, this.budget.disk_usage());
-            let spare = (space.f_bavail * space.f_frsize).saturating_sub(this.budget.disk()?.reserved_bytes);
+            let usage = this.budget.disk_usage();
             // Counting the connection's bytes twice limits it to a third of the space above the reserve, and all
             // connections together to half. So a client that reads slowly leaves room for the others.
             let used: usize = usage.iter().map(|usage| usage.bytes.load(Relaxed)).sum();
-            if (used + chunk.len()) as u64 > spare {
-                return Err(io::Error::other("the node's disk has too little free space"));
-            }
+            this.budget.disk()?.check_room((used + chunk.len()) as u64)?;
             let start = this.bytes.fetch_add(chunk.len(), Relaxed);
             for usage in usage {
                 usage.bytes.fetch_add(chunk.len(), Relaxed);
@@ -110,6 +129,12 @@ impl Drop for TempFile {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+/// Does I/O on a thread that may wait.
+///
+/// # Errors
+/// That of the work.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
 }

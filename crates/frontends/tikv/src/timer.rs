@@ -36,6 +36,31 @@ impl Ending {
     }
 }
 
+/// What a call does to keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Effect {
+    /// It only reads them.
+    Read,
+    /// It may change them.
+    Write,
+    /// It is not about keys, or waits for other clients.
+    Other,
+}
+
+impl Effect {
+    /// That of one of TiKV's methods.
+    #[must_use]
+    pub fn of(method: &str) -> Self {
+        match method {
+            "RawGet" | "RawBatchGet" | "RawScan" | "RawBatchScan" | "KvGet" | "KvBatchGet" | "KvScan"
+            | "Coprocessor" => Self::Read,
+            "RawPut" | "RawBatchPut" | "RawDelete" | "RawBatchDelete" | "RawDeleteRange"
+            | "RawCompareAndSwap" | "KvPrewrite" | "KvCommit" | "KvBatchRollback" => Self::Write,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// A call under way. One that is dropped before its end counts as cancelled.
 pub(crate) struct Timer<'a> {
     session: &'a Session,

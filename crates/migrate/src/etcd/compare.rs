@@ -7,9 +7,9 @@ use bytes::Bytes;
 use quorate_model_etcd::messages::etcd::{KeyValue, RangeResponse};
 use serde::Serialize;
 
-use super::source::{Source, Stop};
+use super::source::{Source, Stop, retry};
 use super::target::Target;
-use super::{Sides, ZERO, key_after, range_from};
+use super::{Sides, ZERO, key_after};
 use crate::compare::Compared;
 use crate::failure::Failure;
 use crate::observer::Progress;
@@ -66,7 +66,9 @@ impl Sides<'_> {
             tell(Difference::Key(key, mismatch));
         }
         if imported.is_none() {
-            let sides = [target.leases()?, retry(&mut source, |source| source.leases())?];
+            let ours = target.leases()?;
+            walk.leases.extend(ours.iter().map(|lease| lease.id));
+            let sides = [ours, retry(&mut source, |source| source.leases(&walk.leases))?];
             let ttls =
                 sides.map(|leases| BTreeMap::from_iter(leases.iter().map(|lease| (lease.id, lease.ttl))));
             for id in BTreeSet::from_iter(ttls.iter().flat_map(BTreeMap::keys)) {
@@ -76,7 +78,8 @@ impl Sides<'_> {
                 }
             }
         }
-        if revisions[0] != revisions[1] {
+        // With a prefix, the etcd also counts the changes of all other keys.
+        if revisions[0] != revisions[1] && self.prefix.is_empty() {
             tell(Difference::Revision(revisions));
         }
         Ok(Compared {
@@ -87,24 +90,6 @@ impl Sides<'_> {
     }
 }
 
-fn retry<T>(
-    source: &mut Source<'_>,
-    mut work: impl FnMut(&mut Source<'_>) -> Result<T, Stop>,
-) -> Result<T, Failure> {
-    loop {
-        match work(source) {
-            Ok(done) => return Ok(done),
-            Err(Stop::Broken(why)) => source.reconnect(why)?,
-            Err(Stop::Compacted) => {
-                return Err(Failure::new(
-                    "etcd has compacted the revision that was being compared; try again",
-                ));
-            }
-            Err(Stop::Failed(failure)) => return Err(failure),
-        }
-    }
-}
-
 /// Goes through the keys of both sides. It can go on after an error.
 pub(super) struct Walk<'a> {
     sides: &'a Sides<'a>,
@@ -112,6 +97,8 @@ pub(super) struct Walk<'a> {
     theirs: Pages,
     /// The keys so far that either side has.
     keys: u64,
+    /// With a prefix, the leases of the etcd's keys so far.
+    pub(super) leases: BTreeSet<i64>,
     /// Whether it only repeats one that has led to nothing since, so that its pages are no progress.
     pub(super) is_repeated: bool,
 }
@@ -151,6 +138,7 @@ impl<'a> Walk<'a> {
             ours,
             theirs,
             keys: 0,
+            leases: BTreeSet::new(),
             is_repeated: false,
         }
     }
@@ -163,12 +151,14 @@ impl<'a> Walk<'a> {
     ) -> Result<Option<(Bytes, Mismatch)>, Stop> {
         loop {
             self.ours
-                .fill(|key, revision| target.range(range_from(key, revision)))?;
+                .fill(|key, revision| target.range(self.sides.range_from(key, revision)))?;
             self.theirs.fill(|key, revision| {
                 source.page(key, revision).inspect(|page| {
                     if !self.is_repeated {
                         source.note_progress();
                     }
+                    self.leases
+                        .extend(page.kvs.iter().filter_map(|pair| self.sides.lease_to_note(pair)));
                     let (done, all) = (self.keys, self.keys.checked_add_signed(page.count));
                     self.sides
                         .observer

@@ -7,26 +7,32 @@
 //! compared after each new connection, as soon as it has caught up. An interrupted comparison resumes where it was. If the
 //! source was restored during that short interruption, its lower revision or a compaction reveals it. The cutover then
 //! needs only the last events and the leases.
+//!
+//! An import of a prefix watches all keys too, because only that shows that no event is outstanding. It passes the events of
+//! other keys on without their contents, so that the key space counts the same revisions. One that neither follows nor resumes
+//! needs no watch, and so no right beyond its prefix.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use prost::Message;
-use quorate_model_etcd::messages::etcd::{Event, EventType, RangeRequest};
+use quorate_etcd_snapshot::Auth;
+use quorate_model_etcd::messages::etcd::{Event, EventType, KeyValue, RangeRequest};
 use quorate_model_etcd::messages::inner::{BeginImport, ImportStep};
 
 use super::compare::Walk;
 use super::grpc::Responses;
 use super::source::{Source, Stop};
 use super::target::Target;
-use super::{Sides, ZERO, range_from};
+use super::users::{self, Logins};
+use super::{Sides, ZERO};
 use crate::failure::Failure;
 use crate::observer::Progress;
 
 /// The size of a step, unless a single key is larger.
-const STEP_BYTES: usize = 1 << 20;
-const STEP_ITEMS: usize = 1_000;
+pub(super) const STEP_BYTES: usize = 1 << 20;
+pub(super) const STEP_ITEMS: usize = 1_000;
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 /// At the cutover no put may arrive for this long. Deletes may, since leases go on expiring. Kubernetes's controllers renew
 /// their leadership every 2 s, so an API server that still serves them is noticed.
@@ -35,14 +41,16 @@ const QUIET: Duration = Duration::from_secs(3);
 const CUTOVER_MAX: Duration = Duration::from_secs(5);
 
 /// What the key space has at the end.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Imported {
     /// Its keys.
     pub keys: u64,
     /// Its leases.
     pub leases: u64,
-    /// Its revision, which the source had too.
+    /// Its revision.
     pub revision: i64,
+    /// What has become of the users and roles, if they were wanted.
+    pub logins: Option<Logins>,
 }
 
 struct Importer<'a> {
@@ -57,6 +65,11 @@ struct Importer<'a> {
     comparison: Option<Walk<'a>>,
     /// Whether one has ended, and the import has not followed the source since.
     has_compared: bool,
+    /// Whether the source's events are needed.
+    watches: bool,
+    /// With a prefix, the leases that its keys have had.
+    leases: BTreeSet<i64>,
+    logins: Option<Logins>,
 }
 
 /// The source's events from the key space's position on.
@@ -81,6 +94,9 @@ impl Sides<'_> {
             last_put: None,
             comparison: None,
             has_compared: false,
+            watches: true,
+            leases: BTreeSet::new(),
+            logins: None,
         };
         let mut has_begun = false;
         loop {
@@ -110,7 +126,7 @@ fn needs_copy(why: String) -> Failure {
 }
 
 /// Takes as many items as belong in one step.
-fn take_step<M: Message>(items: &mut VecDeque<M>) -> Vec<M> {
+pub(super) fn take_step<M: Message>(items: &mut VecDeque<M>) -> Vec<M> {
     let mut bytes = 0;
     let fitting = items.iter().take(STEP_ITEMS).take_while(|item| {
         bytes += item.encoded_len();
@@ -128,6 +144,13 @@ impl Importer<'_> {
                     needs_copy("the key space has an unfinished import of another etcd".to_owned()).into(),
                 );
             }
+            Some(last) if last.prefix != self.sides.prefix => {
+                let prefix = last.prefix.escape_ascii();
+                return Err(needs_copy(format!(
+                    "the key space has an unfinished import of the prefix \"{prefix}\""
+                ))
+                .into());
+            }
             Some(_) => {
                 self.sides
                     .observer
@@ -136,16 +159,46 @@ impl Importer<'_> {
             }
             None => self.source.revision()?,
         };
+        let is_whole = self.sides.prefix.is_empty();
+        self.watches = is_whole || self.stop.is_some() || revision == 0;
+        if self.watches && !is_whole && !self.source.may_read_all()? {
+            return Err(Failure::new(
+                "following or resuming the import of a prefix needs a user of etcd who may read all keys; log in as one, \
+                 or stop the prefix's clients, and give --copy-again instead of --follow",
+            )
+            .into());
+        }
+        let auth = match self.sides.takes_users {
+            Some(false) => Auth::default(),
+            _ => self.source.auth()?,
+        };
         let last_run = state.import.as_ref().map_or(0, |last| last.run);
         let begin = Some(BeginImport {
             source,
             revision,
             last_run,
+            prefix: self.sides.prefix.clone(),
         });
         self.target.step(ImportStep {
             begin,
             ..ImportStep::default()
         })?;
+        // A node of an older release drops the field that it does not know.
+        if self
+            .target
+            .state
+            .import
+            .iter()
+            .any(|import| import.prefix != self.sides.prefix)
+        {
+            return Err(Failure::new(
+                "importing a prefix needs a cluster that has finished its upgrade to this release",
+            )
+            .into());
+        }
+        if self.sides.wants(&auth) {
+            self.logins = Some(users::bring(&auth, &self.sides.prefix, &mut self.target)?);
+        }
         // Each empty step deletes some more of what an earlier import has left.
         while !self.target.state.clear_from.is_empty() {
             self.target.step(ImportStep::default())?;
@@ -163,10 +216,8 @@ impl Importer<'_> {
             .import
             .as_ref()
             .map_or(0, |import| import.position as usize);
-        let mut events = Events {
-            watch: self.source.watch(self.revision() + 1)?,
-            applied,
-        };
+        let watch = self.watches.then(|| self.source.watch(self.revision() + 1));
+        let mut events = watch.transpose()?.map(|watch| Events { watch, applied });
         loop {
             // The key space keeps only so much history, and a comparison needs the revision at which it began.
             if self.comparison.is_none() {
@@ -178,6 +229,7 @@ impl Importer<'_> {
                 .get_or_insert_with(|| Walk::new(sides, [revision; 2]));
             comparison.is_repeated = self.has_compared;
             let compared = comparison.next(&mut self.source, &mut self.target);
+            self.leases.append(&mut comparison.leases);
             self.comparison
                 .take_if(|_| !matches!(compared, Err(Stop::Broken(_))));
             match compared {
@@ -268,20 +320,22 @@ impl Importer<'_> {
     }
 
     /// Applies the events up to the revision that the source has now, or a later one.
-    fn catch_up(&mut self, events: &mut Events) -> Result<(), Stop> {
+    fn catch_up(&mut self, events: &mut Option<Events>) -> Result<(), Stop> {
+        let Some(events) = events else { return Ok(()) };
         let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
         let (goal, mut left, mut bytes) = (self.source_revision()?, VecDeque::new(), 0);
         let mut is_reached = self.revision() >= goal;
         while !is_reached {
-            let response = self.source.events(&mut events.watch)?;
+            let mut response = self.source.events(&mut events.watch)?;
             is_reached = !response.fragment
                 && response
                     .events
                     .last()
                     .is_some_and(|last| revision_of(last) >= goal);
-            if response.events.iter().any(|event| event.r#type == EventType::PUT) {
-                self.last_put = Some(Instant::now());
-            }
+            response
+                .events
+                .iter_mut()
+                .for_each(|event| self.note_event(event));
             bytes += response.encoded_len();
             let skipped = events.applied.min(response.events.len());
             events.applied -= skipped;
@@ -311,13 +365,27 @@ impl Importer<'_> {
         Ok(())
     }
 
-    fn cut_over(&mut self, events: &mut Events) -> Result<Imported, Stop> {
+    /// Notes the time and the lease of a put. Empties an event that is not under the prefix.
+    fn note_event(&mut self, event: &mut Event) {
+        let Some(pair) = &mut event.kv else { return };
+        if !pair.key.starts_with(&self.sides.prefix) {
+            *pair = KeyValue {
+                mod_revision: pair.mod_revision,
+                ..KeyValue::default()
+            };
+        } else if event.r#type == EventType::PUT {
+            self.last_put = Some(Instant::now());
+            self.leases.extend(self.sides.lease_to_note(pair));
+        }
+    }
+
+    fn cut_over(&mut self, events: &mut Option<Events>) -> Result<Imported, Stop> {
         self.catch_up(events)?;
         let begun = Instant::now();
         loop {
             // A lease that a key has was granted before its put. So the list is complete unless a put follows.
             let listed = Instant::now();
-            let mut leases = VecDeque::from(self.source.leases()?);
+            let mut leases = VecDeque::from(self.source.leases(&self.leases)?);
             self.target.step(ImportStep {
                 clears_leases: true,
                 ..ImportStep::default()
@@ -330,9 +398,10 @@ impl Importer<'_> {
             }
             if self.stop.is_none() {
                 if self.source_revision()? > self.revision() {
-                    self.sides.observer.note(
-                        "the source is being written to, and later changes are not imported; see --follow",
-                    );
+                    self.sides.observer.note(match self.sides.prefix.is_empty() {
+                        true => "the source is being written to, and later changes are not imported; see --follow",
+                        false => "the source has taken later writes, perhaps only under other prefixes; `quorate compare` can tell",
+                    });
                 }
                 break;
             }
@@ -349,7 +418,7 @@ impl Importer<'_> {
             .target
             .range(RangeRequest {
                 count_only: true,
-                ..range_from(ZERO, revision)
+                ..self.sides.range_from(ZERO, revision)
             })?
             .count
             .cast_unsigned();
@@ -361,6 +430,7 @@ impl Importer<'_> {
             keys,
             leases: self.target.state.leases,
             revision,
+            logins: self.logins.take(),
         })
     }
 }

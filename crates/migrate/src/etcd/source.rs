@@ -1,13 +1,16 @@
 //! Reads the keys, events and leases of an external etcd (the *source* of an import or a comparison), through any of its
 //! members. It never writes.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use prost::Message;
+use quorate_etcd_snapshot::{Auth, Role, User};
 use quorate_model_etcd::messages::etcd::{
+    AuthName, AuthRole, AuthRoleGetResponse, AuthRolesResponse, AuthStatusResponse, AuthUserListResponse,
     Empty, LeaseId, LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest,
     RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse,
 };
@@ -17,7 +20,7 @@ use tokio::runtime::Runtime;
 use tonic::{Code, Status};
 
 use super::grpc::{Connection, Responses};
-use super::{Sides, ZERO, range_from};
+use super::{Sides, ZERO};
 use crate::failure::Failure;
 use crate::pace::Pace;
 
@@ -80,10 +83,29 @@ pub(super) struct Source<'a> {
     pace: Pace,
 }
 
-/// A linearizable read that only shows the revision.
-async fn read_header(connection: &Connection) -> Result<ResponseHeader, Status> {
+/// Repeats some work on new connections until it is done.
+pub(super) fn retry<T>(
+    source: &mut Source<'_>,
+    mut work: impl FnMut(&mut Source<'_>) -> Result<T, Stop>,
+) -> Result<T, Failure> {
+    loop {
+        match work(source) {
+            Ok(done) => return Ok(done),
+            Err(Stop::Broken(why)) => source.reconnect(why)?,
+            Err(Stop::Compacted) => {
+                return Err(Failure::new(
+                    "etcd has compacted the revision that was being read; try again",
+                ));
+            }
+            Err(Stop::Failed(failure)) => return Err(failure),
+        }
+    }
+}
+
+/// A linearizable read that only shows the revision. It needs no right beyond the prefix.
+async fn read_header(sides: &Sides<'_>, connection: &Connection) -> Result<ResponseHeader, Status> {
     let request = RangeRequest {
-        key: ZERO,
+        key: sides.prefix.clone().max(ZERO),
         count_only: true,
         ..RangeRequest::default()
     };
@@ -94,7 +116,7 @@ async fn read_header(connection: &Connection) -> Result<ResponseHeader, Status> 
 /// Connects to a member, and returns its cluster's id too.
 async fn open(sides: &Sides<'_>, member: usize) -> Result<(Connection, u64), Status> {
     let connection = Connection::open(&sides.members[member]).await?;
-    let header = read_header(&connection).await?;
+    let header = read_header(sides, &connection).await?;
     Ok((connection, header.cluster_id))
 }
 
@@ -169,7 +191,10 @@ impl<'a> Source<'a> {
     }
 
     pub(super) fn revision(&self) -> Result<i64, Stop> {
-        Ok(self.runtime.block_on(read_header(&self.connection))?.revision)
+        Ok(self
+            .runtime
+            .block_on(read_header(self.sides, &self.connection))?
+            .revision)
     }
 
     /// Some keys from one on. The response counts all of them.
@@ -180,7 +205,7 @@ impl<'a> Source<'a> {
             .map_or(i64::MAX, |rate| i64::from(rate.get().div_ceil(10)));
         let request = RangeRequest {
             limit: self.page_keys.min(most),
-            ..range_from(key, revision)
+            ..self.sides.range_from(key, revision)
         };
         let page: RangeResponse = self
             .runtime
@@ -233,8 +258,78 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The leases, each with the TTL that it was granted.
-    pub(super) fn leases(&self) -> Result<Vec<Lease>, Stop> {
+    /// Whether this login may read all keys, and so watch them.
+    pub(super) fn may_read_all(&self) -> Result<bool, Stop> {
+        let request = RangeRequest {
+            key: ZERO,
+            range_end: ZERO,
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        Ok(self
+            .if_permitted::<RangeResponse>("KV/Range", &request)?
+            .is_some())
+    }
+
+    /// `None` also if the user or role has just been deleted, or if the server has no users at all.
+    fn if_permitted<M: Message + Default>(
+        &self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<Option<M>, Stop> {
+        match self.runtime.block_on(self.connection.call(method, request)) {
+            Err(status)
+                if matches!(
+                    status.code(),
+                    Code::PermissionDenied | Code::FailedPrecondition | Code::Unimplemented
+                ) =>
+            {
+                Ok(None)
+            }
+            response => Ok(Some(response?)),
+        }
+    }
+
+    /// The users and roles. A login without the role `root` sees only its own.
+    pub(super) fn auth(&self) -> Result<Auth, Stop> {
+        let listed = self.if_permitted::<AuthUserListResponse>("Auth/UserList", &Empty {})?;
+        let mut auth = Auth {
+            is_enabled: self
+                .if_permitted::<AuthStatusResponse>("Auth/AuthStatus", &Empty {})?
+                .is_some_and(|status| status.enabled),
+            ..Auth::default()
+        };
+        let login = self.sides.members[self.member].credentials.login.iter();
+        let own = login.map(|login| String::from_utf8_lossy(&login.user).into_owned());
+        if listed.is_none() && self.sides.takes_users == Some(true) {
+            self.sides
+                .observer
+                .note("without the role root, only this login's own user and roles can be read");
+        }
+        for name in listed.map_or_else(|| own.collect(), |listed| listed.users) {
+            let found =
+                self.if_permitted::<AuthRolesResponse>("Auth/UserGet", &AuthName { name: name.clone() })?;
+            auth.users.extend(found.map(|found| User {
+                name,
+                roles: found.roles,
+                has_password: true,
+            }));
+        }
+        let listed = self.if_permitted::<AuthRolesResponse>("Auth/RoleList", &Empty {})?;
+        let granted = auth.users.iter().flat_map(|user| user.roles.clone());
+        for name in listed.map_or_else(|| granted.collect(), |listed| listed.roles) {
+            let found =
+                self.if_permitted::<AuthRoleGetResponse>("Auth/RoleGet", &AuthRole { role: name.clone() })?;
+            auth.roles.extend(found.map(|found| Role {
+                name,
+                permissions: found.perm,
+            }));
+        }
+        Ok(auth)
+    }
+
+    /// The leases, each with the TTL that it was granted: all of them, or with a prefix those of `of_prefix` that still exist.
+    pub(super) fn leases(&self, of_prefix: &BTreeSet<i64>) -> Result<Vec<Lease>, Stop> {
         let read = async |LeaseId { id }| {
             let request = LeaseTimeToLiveRequest { id, keys: false };
             let told: LeaseTimeToLiveResponse =
@@ -247,11 +342,18 @@ impl<'a> Source<'a> {
         };
         self.runtime.block_on(async {
             // A member lists the leases that it has applied, so it must catch up first.
-            read_header(&self.connection).await?;
-            let listed: LeaseLeasesResponse = self.connection.call("Lease/LeaseLeases", &Empty {}).await?;
-            let reads = stream::iter(listed.leases)
-                .map(read)
-                .buffer_unordered(LEASES_AT_ONCE);
+            read_header(self.sides, &self.connection).await?;
+            let listed = match self.sides.prefix.is_empty() {
+                true => {
+                    (self
+                        .connection
+                        .call::<LeaseLeasesResponse>("Lease/LeaseLeases", &Empty {})
+                        .await?)
+                        .leases
+                }
+                false => of_prefix.iter().map(|id| LeaseId { id: *id }).collect(),
+            };
+            let reads = stream::iter(listed).map(read).buffer_unordered(LEASES_AT_ONCE);
             Ok(reads
                 .try_collect::<Vec<_>>()
                 .await?

@@ -6,21 +6,22 @@ use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 use prost::Message;
+use quorate_acl::Table;
 use quorate_client::resp::Reply;
 use quorate_model_etcd::messages::etcd::{Empty, RangeRequest, RangeResponse};
 use quorate_model_etcd::messages::inner::{
-    ImportStep, Lease, LeasesPage, LeasesQuery, RangePage, RangeQuery, State,
+    ImportStep, Lease, LeasesPage, LeasesQuery, RangePage, RangeQuery, State, UsagePage, UsageQuery,
 };
-use quorate_model_etcd::{Error, Name, Read, Write, decode_answer};
+use quorate_model_etcd::{Error, Name, Read, Usage, Write, decode_answer};
 use quorate_proto::Answer;
 
 use super::Sides;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Nodes};
 use crate::failure::Failure;
 
 pub(super) struct Target {
     cluster: Cluster,
-    name: Name,
+    pub(super) name: Name,
     /// The key space's state after the last step.
     pub(super) state: State,
     /// A random number by which the key space tells this process's steps from those of another import.
@@ -28,11 +29,36 @@ pub(super) struct Target {
     steps: u64,
 }
 
+/// The sizes of a key space's keys with a prefix, by so many further parts of their paths.
+///
+/// # Errors
+/// If the key space cannot be read.
+pub fn usage(nodes: &Nodes, name: Name, prefix: Bytes, depth: u32) -> Result<Usage, Failure> {
+    let (mut target, mut usage) = (Target::open(nodes, name)?, Usage::default());
+    let mut query = UsageQuery {
+        prefix,
+        depth,
+        cursor: Bytes::new(),
+    };
+    loop {
+        let page: UsagePage = target.read(&Read::Usage(query.clone()))?;
+        page.prefixes.into_iter().for_each(|sum| usage.add(sum));
+        if page.next.is_empty() {
+            return Ok(usage);
+        }
+        query.cursor = page.next;
+    }
+}
+
 impl Target {
     pub(super) fn connect(sides: &Sides<'_>) -> Result<Self, Failure> {
+        Self::open(&sides.nodes, sides.name.clone())
+    }
+
+    fn open(nodes: &Nodes, name: Name) -> Result<Self, Failure> {
         let mut target = Self {
-            cluster: Cluster::connect(&sides.nodes)?,
-            name: sides.name.clone(),
+            cluster: Cluster::connect(nodes)?,
+            name,
             state: State::default(),
             run: RandomState::new().hash_one(()).max(1),
             steps: 0,
@@ -82,6 +108,36 @@ impl Target {
 
     fn read<M: Message + Default>(&mut self, read: &Read) -> Result<M, Failure> {
         self.read_with_id(Some(self.state.id), read)
+    }
+
+    pub(super) fn read_state(&mut self) -> Result<(), Failure> {
+        self.state = self.read(&Read::State(Empty {}))?;
+        Ok(())
+    }
+
+    /// Sends a step of a restore, each of which is harmless to repeat.
+    pub(super) fn write<M: Message + Default>(&mut self, write: &Write) -> Result<M, Failure> {
+        decode_answer(self.ask("RESTORE", &[], write.encode(Some(self.state.id)))?)
+            .map_err(|error| self.refused(error))
+    }
+
+    /// Sends a subcommand of `QUORATE USERS`.
+    fn ask_about_users(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, Failure> {
+        let words = [&[&b"QUORATE"[..], b"USERS"], words].concat();
+        self.cluster.retry(|link| match link.ask(&words)? {
+            Reply::Bulk(answer) => Ok(answer),
+            other => Err(link.unexpected("QUORATE USERS", &other)),
+        })
+    }
+
+    pub(super) fn users(&mut self) -> Result<Table, Failure> {
+        let table = Table::default().decode_next(&self.ask_about_users(&[b"DUMP"])?);
+        table.ok_or_else(|| Failure::new("the cluster's users are of a newer release"))
+    }
+
+    /// Adds those of the users and roles that the cluster lacks. They have no passwords, so they need no salt.
+    pub(super) fn add_users(&mut self, users: &Table) -> Result<(), Failure> {
+        self.ask_about_users(&[b"ADD", &users.dump(0)]).map(drop)
     }
 
     /// The first page of a range.

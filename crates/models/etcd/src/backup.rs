@@ -43,6 +43,7 @@ pub fn backup_page(
         revision: state.revision,
         name: rows.name().to_vec().into(),
         quota_bytes: state.quota_bytes,
+        retention: state.retention.clone(),
         is_unfinished: state.is_restoring,
         is_first: cursor.is_empty(),
         ..BackupPage::default()
@@ -135,6 +136,7 @@ pub(crate) fn load(
     }
     state.revision = state.revision.max(page.revision);
     state.quota_bytes = page.quota_bytes;
+    state.retention.clone_from(&page.retention);
     load_leases(txn, rows, state, &page.leases)?;
     load_pairs(txn, rows, state, &page.kvs)?;
     Ok(Empty {})

@@ -5,7 +5,7 @@
 
 use bytes::{Buf, Bytes};
 use prost::Message;
-use quorate_proto::{Answer, ForwardBody, KeySpace, Op, OpaqueCall, Query};
+use quorate_proto::{Answer, Feature, ForwardBody, KeySpace, Op, OpaqueCall, Query};
 use quorate_request::Address;
 use quorate_storage::engine::EngineError;
 
@@ -13,7 +13,7 @@ use crate::error::{Error, Stop};
 use crate::messages::etcd::{CompactionRequest, Empty, TxnRequest};
 use crate::messages::inner::{
     BackupPage, Create, EventsQuery, Expire, ImportStep, LeaseCall, LeasesQuery, Quota, RangeQuery,
-    Recoveries, RestoreStep, Revoke,
+    Recoveries, RestoreStep, Retain, Revoke, SetRetention, UsageQuery,
 };
 use crate::txn::Operation;
 
@@ -109,6 +109,10 @@ calls! {
         Import(ImportStep) = 15 by leader,
         /// Raises the revision if the shard has been through a further forced recovery. `State`.
         Recover(Recoveries) = 16 by leader,
+        /// `State`.
+        SetRetention(SetRetention) = 17 by leader,
+        /// Compacts as far as the retention allows. `Retained`.
+        Retain(Retain) = 18 by leader,
     }
 }
 
@@ -129,6 +133,8 @@ calls! {
         KeepAlive(LeaseCall) = 37 by leader,
         /// `LeasesPage`.
         Leases(LeasesQuery) = 38 by leader,
+        /// `UsagePage`.
+        Usage(UsageQuery) = 39,
     }
 }
 
@@ -137,6 +143,12 @@ calls! {
 pub fn is_for_leader(call: &OpaqueCall) -> bool {
     let kind = call.kind & !(WITH_RANGES | WITH_ID);
     Write::is_for_leader(kind) || Read::is_for_leader(kind)
+}
+
+/// Whether a call may change keys: a transaction that writes, or the revocation or expiry of leases.
+#[must_use]
+pub fn may_make_revision(call: &OpaqueCall) -> bool {
+    matches!(call.kind & !(WITH_RANGES | WITH_ID), 1 | 6 | 7)
 }
 
 /// The id of the key space that a call with this kind and data is for, if it names one.
@@ -163,6 +175,21 @@ fn call(name: &[u8], (kind, data): (u8, Bytes)) -> Box<OpaqueCall> {
 }
 
 impl Write {
+    /// The cluster version from which all replicas apply it alike.
+    #[must_use]
+    pub fn cluster_version(&self) -> u16 {
+        let is_newer = match self {
+            Self::SetRetention(_) | Self::Retain(_) => true,
+            Self::Import(step) => step.begin.as_ref().is_some_and(|begin| !begin.prefix.is_empty()),
+            _ => false,
+        };
+        if is_newer {
+            Feature::EtcdAdministration.since()
+        } else {
+            0
+        }
+    }
+
     /// The request for the key space with this name, and with this id if one is given.
     #[must_use]
     pub fn body_with_id(&self, name: &[u8], id: Option<u64>) -> ForwardBody {
@@ -189,7 +216,8 @@ impl Read {
     }
 }
 
-pub(crate) fn answer(message: impl Message) -> Answer {
+/// The answer that [`decode_answer`] reads as this message.
+pub fn answer(message: impl Message) -> Answer {
     let mut bytes = Vec::with_capacity(1 + message.encoded_len());
     bytes.push(0);
     message.encode_raw(&mut bytes);

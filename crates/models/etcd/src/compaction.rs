@@ -14,7 +14,7 @@ use crate::writer::step_of;
 /// A step of the sweep removes this many events, and an eighth more than were added since the step before. So it
 /// outruns the writers, and takes a fixed share of their work.
 const STEP_MIN: u64 = 64;
-const STEP_MAX: u64 = 8_192;
+pub(crate) const STEP_MAX: u64 = 8_192;
 
 impl State {
     pub(crate) fn sweep_cursor(&self) -> EventId {
@@ -53,9 +53,24 @@ pub(crate) fn compact(state: &mut State, revision: i64) -> Result<State, Stop> {
 pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result<State, Stop> {
     let new_events = state.new_events;
     let step = (STEP_MIN + new_events + new_events / 8).min(STEP_MAX);
+    remove_events(txn, rows, state, step)?;
+    state.new_events = new_events.saturating_sub(step);
+    Ok(State {
+        new_events,
+        ..state.clone()
+    })
+}
+
+/// Removes up to `count` of the compacted events, the oldest first, with the versions that they have replaced.
+pub(crate) fn remove_events(
+    txn: &mut Txn<'_>,
+    rows: &Rows,
+    state: &mut State,
+    count: u64,
+) -> Result<(), Stop> {
     let end = EventId::first_of(state.first_event());
     let old = rows.events(txn, state.sweep_cursor(), end);
-    let (old, next) = step_of(txn, old, step as usize, |(_, change)| change.key.len())?;
+    let (old, next) = step_of(txn, old, count as usize, |(_, change)| change.key.len())?;
     let next = next.map_or(end, |(id, _)| id);
     for (id, change) in old {
         let key = &change.key;
@@ -86,9 +101,5 @@ pub(crate) fn sweep(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result
         }
     }
     (state.swept_revision, state.swept_position) = (next.revision, next.position);
-    state.new_events = new_events.saturating_sub(step);
-    Ok(State {
-        new_events,
-        ..state.clone()
-    })
+    Ok(())
 }

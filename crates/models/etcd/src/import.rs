@@ -75,7 +75,7 @@ pub(crate) fn step(
     require(!needs_copy || import.next_key.is_empty(), Error::Malformed)?;
     if !step.events.is_empty() {
         for event in &step.events {
-            import.position = replay(txn, rows, state, import.position, event)?;
+            import.position = replay(txn, rows, state, &import, event)?;
         }
         if !step.is_cut {
             import.position = 0;
@@ -107,7 +107,7 @@ fn begin(state: &mut State, from: &BeginImport) -> Result<Import, Error> {
     )?;
     if from.revision == 0 {
         return last
-            .filter(|last| last.source == from.source)
+            .filter(|last| last.source == from.source && last.prefix == from.prefix)
             .ok_or(Error::OtherImport);
     }
     *state = State {
@@ -123,24 +123,28 @@ fn begin(state: &mut State, from: &BeginImport) -> Result<Import, Error> {
     Ok(Import {
         source: from.source,
         next_key: Bytes::from_static(&[0]),
+        prefix: from.prefix.clone(),
         ..Import::default()
     })
 }
 
-/// Repeats a change of the source, after `position` others of the present revision. Returns the position after it.
+/// Repeats a change of the source at the import's position. Returns the position after it.
 ///
 /// Each revision of etcd has an event, and each version follows from the one before. So a gap in the stream is noticed.
 fn replay(
     txn: &mut Txn<'_>,
     rows: &Rows,
     state: &mut State,
-    position: u32,
+    import: &Import,
     event: &Event,
 ) -> Result<u32, Stop> {
     let pair @ KeyValue { key, .. } = event.kv.as_ref().ok_or(Error::Malformed)?;
-    check_pair(pair)?;
+    let is_imported = key.starts_with(&import.prefix);
+    if is_imported {
+        check_pair(pair)?;
+    }
     let position = if pair.mod_revision == state.revision {
-        position
+        import.position
     } else {
         0
     };
@@ -148,6 +152,10 @@ fn replay(
         position > 0 || pair.mod_revision == state.revision + 1,
         Error::Diverged,
     )?;
+    if !is_imported {
+        state.revision = pair.mod_revision;
+        return Ok(position + 1);
+    }
     let old = rows.head(txn, key)?.filter(Record::is_live);
     let mut writer = Writer::at(txn, rows, state, position);
     if event.r#type == EventType::DELETE {

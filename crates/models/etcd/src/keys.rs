@@ -22,6 +22,16 @@ impl<'a> Keys<'a> {
         }
     }
 
+    /// The `key` and the `range_end` of all keys with a prefix.
+    #[must_use]
+    pub fn with_prefix(prefix: &[u8]) -> [Vec<u8>; 2] {
+        let end = match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+            Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+            None => vec![0],
+        };
+        [prefix.max(&[0]).to_vec(), end]
+    }
+
     /// Whether the key is among them.
     #[must_use]
     pub fn contains(self, key: &[u8]) -> bool {

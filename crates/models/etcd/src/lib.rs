@@ -13,6 +13,8 @@
 //! | `range`, `txn`, `writer` | reading keys; transactions; the changes of one revision |
 //! | `events` | the history that watches read |
 //! | `compaction` | forgetting history, and removing its rows in small steps |
+//! | `retention` | compacting automatically |
+//! | `usage` | the sizes of prefixes |
 //! | `leases` | granting, renewing and expiring leases |
 //! | `backup` | the pages of a backup, and restoring them |
 //! | `revisions` | raising the revision after a restore or a forced recovery |
@@ -32,9 +34,11 @@ pub mod messages;
 mod name;
 mod quota;
 mod range;
+mod retention;
 mod revisions;
 mod rows;
 mod txn;
+mod usage;
 mod writer;
 
 use quorate_model_common::Txn;
@@ -42,8 +46,8 @@ use quorate_proto::Answer;
 use quorate_storage::engine::{EngineError, View};
 
 pub use self::backup::{backup_page, check_page};
-pub use self::calls::{Read, Write, decode_answer, id_of, is_for_leader};
-use self::calls::{answer, settle};
+use self::calls::settle;
+pub use self::calls::{Read, Write, answer, decode_answer, id_of, is_for_leader, may_make_revision};
 pub use self::check::{check_range, check_txn};
 pub use self::error::Error;
 use self::error::Stop;
@@ -51,8 +55,10 @@ pub use self::keys::Keys;
 pub use self::leases::{GRACE_MS, TTL_MIN, granted_ttl};
 use self::messages::inner::State;
 pub use self::name::Name;
+pub use self::retention::MARKS_PER_AGE;
 pub use self::rows::{Rows, name_of_row};
 pub use self::txn::Operation;
+pub use self::usage::{Usage, prefix_of};
 
 /// Applies a write. `id` is the [id that its call names](id_of), and `stamp_ms` the time of its log entry. A write that is
 /// refused changes nothing.
@@ -98,6 +104,10 @@ fn change(
             state.set_quota(quota);
             Ok(answer(state.clone()))
         }
+        Write::SetRetention(set) => {
+            state.retention.clone_from(&set.retention);
+            Ok(answer(state.clone()))
+        }
         Write::Recover(recoveries) => Ok(answer(revisions::recover(&mut state, recoveries, stamp_ms))),
         Write::Import(step) => import::step(txn, rows, &mut state, step).map(answer),
         Write::Clear(step) => backup::clear(txn, rows, &mut state, step).map(answer),
@@ -107,11 +117,13 @@ fn change(
         Write::Txn(request) => txn::write(txn, rows, &mut state, request).map(answer),
         Write::Compact(request) => compaction::compact(&mut state, request.revision).map(answer),
         Write::Sweep(_) => compaction::sweep(txn, rows, &mut state).map(answer),
+        Write::Retain(call) => retention::retain(txn, rows, &mut state, call).map(answer),
         Write::Grant(call) => leases::grant(txn, rows, &mut state, call).map(answer),
         Write::Renew(call) => leases::renew(txn, rows, &state, call).map(answer),
         Write::Revoke(revoke) => leases::revoke(txn, rows, &mut state, revoke).map(answer),
         Write::Expire(expire) => leases::expire(txn, rows, &mut state, expire).map(answer),
     }?;
+    retention::make_room(txn, rows, &mut state)?;
     if state != before {
         // No client has seen the revisions of an unfinished import.
         assert!(
@@ -149,6 +161,7 @@ pub fn read(
             Read::Events(query) => events::page(view, rows, &state, query).map(answer),
             Read::Lease(call) | Read::KeepAlive(call) => leases::status(view, rows, &state, call).map(answer),
             Read::Leases(query) => leases::page(view, rows, &state, query.from_id).map(answer),
+            Read::Usage(query) => usage::page(view, rows, &state, query).map(answer),
         }
     });
     Ok((settle(answered)?, waits))

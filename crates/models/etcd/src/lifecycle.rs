@@ -35,6 +35,8 @@ impl State {
         Self {
             recoveries: self.recoveries,
             overhead_from: self.overhead_after(0),
+            retention: self.retention.clone(),
+            cluster_retention: self.cluster_retention.clone(),
             ..Self::new(self.id, self.quota_bytes)
         }
     }
@@ -44,6 +46,12 @@ impl State {
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.revision == self.recovered_at && self.used_bytes() == 0
+    }
+
+    /// Whether a restore would replace nothing of value. What an interrupted one has left does not count.
+    #[must_use]
+    pub fn may_be_restored(&self) -> bool {
+        self.import.is_none() && (self.is_unused() || self.is_lost() || self.is_restoring)
     }
 
     /// Whether the key space has never had a key, and has no lease.
@@ -62,6 +70,7 @@ pub(crate) fn create(txn: &mut Txn<'_>, rows: &Rows, create: &Create) -> Result<
             let state = State {
                 is_restoring: create.is_for_restore,
                 recoveries: create.recoveries,
+                cluster_retention: create.cluster_retention.clone(),
                 overhead_from: create.counts_overhead.into(),
                 ..State::new(create.id, create.quota_bytes)
             };
@@ -75,6 +84,9 @@ pub(crate) fn create(txn: &mut Txn<'_>, rows: &Rows, create: &Create) -> Result<
 pub(crate) fn delete(txn: &mut Txn<'_>, rows: &Rows, mut state: State) -> Result<State, Stop> {
     if !std::mem::replace(&mut state.is_deleted, true) {
         state.clear_from = FIRST_ROW;
+        if !rows.marks(txn)?.is_empty() {
+            rows.put_marks(txn, Vec::new());
+        }
     }
     clear_some_rows(txn, rows, &mut state)?;
     if !state.clear_from.is_empty() {

@@ -21,13 +21,19 @@ impl State {
     /// The size that the quota limits.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
-        self.bytes.saturating_sub(self.replaced_bytes) + self.leases * LEASE_BYTES
+        Self::restored_bytes(self.bytes.saturating_sub(self.replaced_bytes), self.leases)
     }
 
     /// Whether the key space has reached its quota.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.quota_bytes > 0 && self.used_bytes() >= self.quota_bytes
+    }
+
+    /// What the quota would count for so many restored leases and keys, whose keys and values have `bytes` together.
+    #[must_use]
+    pub fn restored_bytes(bytes: u64, leases: u64) -> u64 {
+        bytes + leases * LEASE_BYTES
     }
 
     /// What the put of this revision counts besides its key and value. Only revisions from `overhead_from` on count

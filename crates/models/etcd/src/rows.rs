@@ -3,6 +3,7 @@
 //! | family | rest of the key | value |
 //! | --- | --- | --- |
 //! | 0, state | | `State` |
+//! | 0, state | 0 | `Marks`, under a retention by age |
 //! | 1, head | key | the [`Record`] of its newest version |
 //! | 2, version | terminated key, inverted [`EventId`] | its [`Record`], then the value |
 //! | 3, event | [`EventId`] | [`Change`] |
@@ -21,7 +22,7 @@ use quorate_storage::engine::{EngineError, Pairs, View, put_terminated, split_te
 
 use crate::keys::Keys;
 use crate::messages::etcd::KeyValue;
-use crate::messages::inner::{Lease, State};
+use crate::messages::inner::{Lease, Mark, Marks, State};
 
 const STATE: u8 = 0;
 const HEAD: u8 = 1;
@@ -39,7 +40,7 @@ pub(crate) struct EventId {
 }
 
 impl EventId {
-    const BYTES: usize = 12;
+    pub(crate) const BYTES: usize = 12;
 
     pub(crate) fn first_of(revision: i64) -> Self {
         Self {
@@ -48,7 +49,15 @@ impl EventId {
         }
     }
 
-    fn bytes(self) -> [u8; Self::BYTES] {
+    /// The inverse of [`Self::bytes`].
+    pub(crate) fn take(bytes: &mut impl Buf) -> Option<Self> {
+        Some(Self {
+            revision: bytes.try_get_i64().ok()?,
+            position: bytes.try_get_u32().ok()?,
+        })
+    }
+
+    pub(crate) fn bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[..8].copy_from_slice(&self.revision.max(0).to_be_bytes());
         bytes[8..].copy_from_slice(&self.position.to_be_bytes());
@@ -242,7 +251,7 @@ impl Rows {
         row.slice((self.prefix.len() + 1 + skipped).min(row.len())..)
     }
 
-    /// All rows but the state, from a cursor on. Each comes with the cursor that it has itself.
+    /// All rows but the state and the marks, from a cursor on. Each comes with the cursor that it has itself.
     pub(crate) fn all<'a>(
         &'a self,
         view: &'a dyn View,
@@ -254,7 +263,10 @@ impl Rows {
     }
 
     /// `None` if the key space does not exist. The default one exists without a row.
-    pub(crate) fn state(&self, view: &dyn View) -> Result<Option<State>, EngineError> {
+    ///
+    /// # Errors
+    /// If the engine cannot be read, or the row is damaged.
+    pub fn state(&self, view: &dyn View) -> Result<Option<State>, EngineError> {
         match view.get(&self.row(STATE, &[]))? {
             Some(bytes) => State::decode(bytes)
                 .map(Some)
@@ -269,6 +281,18 @@ impl Rows {
 
     pub(crate) fn put_state(&self, txn: &mut Txn<'_>, state: &State) {
         txn.put(self.row(STATE, &[]), state.encode_to_vec());
+    }
+
+    pub(crate) fn marks(&self, view: &dyn View) -> Result<Vec<Mark>, EngineError> {
+        let row = view.get(&self.row(STATE, &[0]))?.unwrap_or_default();
+        let marks = Marks::decode(row).map_err(|_| malformed("marks of an etcd key space"))?;
+        Ok(marks.marks)
+    }
+
+    /// Without marks there is no row.
+    pub(crate) fn put_marks(&self, txn: &mut Txn<'_>, marks: Vec<Mark>) {
+        let value = (!marks.is_empty()).then(|| Marks { marks }.encode_to_vec().into());
+        txn.change(self.row(STATE, &[0]).into(), value);
     }
 }
 
@@ -389,11 +413,9 @@ impl Rows {
         );
         rows.map(|pair| {
             let (row, change) = pair?;
-            let mut id = self.rest(&row, 0);
-            let (Ok(revision), Ok(position)) = (id.try_get_i64(), id.try_get_u32()) else {
-                return Err(malformed("key of an etcd event"));
-            };
-            Ok((EventId { revision, position }, Change::decode(change)?))
+            let id =
+                EventId::take(&mut self.rest(&row, 0)).ok_or_else(|| malformed("key of an etcd event"))?;
+            Ok((id, Change::decode(change)?))
         })
     }
 

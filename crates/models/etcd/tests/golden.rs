@@ -1,4 +1,4 @@
-//! The model on a map of rows: its stored bytes, what the sweep, a restore and an import leave, quotas, and calls with arbitrary bytes.
+//! The model on a map of rows: its stored bytes, what the sweep, a restore and an import leave, quotas, retentions, and calls with arbitrary bytes.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,12 @@ use quorate_model_etcd::messages::etcd::{
 };
 use quorate_model_etcd::messages::inner::{
     BackupPage, BeginImport, EventsPage, EventsQuery, ImportStep, LeaderTime, LeaseCall, LeaseStatus, Quota,
-    RangePage, RangeQuery, RestoreStep, Revoke, State,
+    RangePage, RangeQuery, RestoreStep, Retain, Retained, Revoke, SetRetention, State, UsagePage, UsageQuery,
 };
-use quorate_model_etcd::{Error, Read, Rows, Write, apply, backup_page, decode_answer, name_of_row, read};
-use quorate_proto::Answer;
+use quorate_model_etcd::{
+    Error, Read, Rows, Usage, Write, apply, backup_page, decode_answer, name_of_row, read,
+};
+use quorate_proto::{Answer, Retention};
 use quorate_random::Rng;
 use quorate_storage::engine::{EngineError, Pairs, View};
 
@@ -106,6 +108,39 @@ impl Map {
         self.apply(&write);
         assert!(*self == once);
         answer
+    }
+
+    fn set_retention(&mut self, retention: Option<Retention>) {
+        let retention = retention.map(Into::into);
+        self.write::<State>(Write::SetRetention(SetRetention { retention }));
+    }
+
+    /// Returns the compacted revision, and when the next step is due.
+    fn retain(&mut self, now_ms: u64, of_cluster: Option<Retention>) -> (i64, u64) {
+        let cluster_retention = of_cluster.map(Into::into);
+        let retained: Retained = self.write(Write::Retain(Retain {
+            now_ms,
+            cluster_retention,
+        }));
+        (self.state().compacted, retained.next_ms)
+    }
+
+    fn usage(&self, prefix: &'static [u8], depth: u32) -> Usage {
+        let (mut usage, mut cursor) = (Usage::default(), Bytes::new());
+        loop {
+            let page: UsagePage = self
+                .read(Read::Usage(UsageQuery {
+                    prefix: prefix.into(),
+                    depth,
+                    cursor,
+                }))
+                .unwrap();
+            page.prefixes.into_iter().for_each(|sum| usage.add(sum));
+            cursor = page.next;
+            if cursor.is_empty() {
+                return usage;
+            }
+        }
     }
 
     fn backup(&self) -> Vec<BackupPage> {
@@ -487,8 +522,122 @@ fn a_full_key_space_takes_only_what_leads_to_room() {
 }
 
 #[test]
+fn a_retention_by_age_keeps_that_age_and_little_more_in_a_few_marks() {
+    const AGE_MS: u64 = 16_000;
+    for seed in 0..20 {
+        let (mut rng, mut map, mut now_ms) = (Rng::new(seed), Map::default(), 1_000_000);
+        map.set_retention(Some(Retention::Age(AGE_MS)));
+        // The time of each revision, from revision 2 on.
+        let mut times = Vec::new();
+        for _ in 0..600 {
+            now_ms += rng.range(1, 200);
+            if rng.one_in(2) {
+                map.apply(&put("k", "", 0));
+                times.push(now_ms);
+            }
+            let revision_at = |ms| 1 + times.partition_point(|at_ms| *at_ms <= ms) as i64;
+            let compacted = map.retain(now_ms, None).0.max(1);
+            assert!(
+                (revision_at(now_ms - AGE_MS - 1_500)..=revision_at(now_ms - AGE_MS)).contains(&compacted),
+                "seed {seed}"
+            );
+            assert!(map.0.values().all(|row| row.len() < 250));
+        }
+        // Without writes, the steps that each one names are enough, and they end.
+        let steps = std::iter::successors(Some(now_ms), |now_ms| {
+            Some(map.retain(*now_ms, None).1).filter(|next_ms| *next_ms > 0)
+        });
+        assert!(steps.take(100).count() < 20);
+        assert_eq!(map.state().compacted, map.state().revision);
+    }
+}
+
+#[test]
+fn a_retention_of_its_own_replaces_that_of_the_cluster_and_is_restored() {
+    let (mut map, of_cluster) = (Map::default(), Some(Retention::Revisions(10)));
+    (0..99).for_each(|_| _ = map.apply(&put("k", "", 0)));
+    assert_eq!(map.retain(1, None), (-1, 0));
+    map.set_retention(Some(Retention::Forever));
+    assert_eq!(map.retain(1, of_cluster), (-1, 0));
+    map.set_retention(Some(Retention::Revisions(50)));
+    assert_eq!(map.retain(1, of_cluster), (50, 0));
+    let mut restored = Map::default();
+    restore(&mut restored, 1, &map.backup());
+    assert_eq!(restored.state().effective_retention(), Retention::Revisions(50));
+    map.set_retention(None);
+    assert_eq!(map.retain(1, of_cluster), (90, 0));
+    assert_eq!(map.retain(1, Some(Retention::Revisions(20))), (90, 0));
+}
+
+#[test]
+fn under_a_retention_history_gives_way_to_puts_the_oldest_first() {
+    for seed in 0..20 {
+        let (mut rng, mut map) = (Rng::new(seed), Map::default());
+        map.write::<State>(Write::SetQuota(Quota {
+            bytes: 50_000,
+            counts_overhead: true,
+        }));
+        map.set_retention(Some(Retention::Age(3_600_000)));
+        for _ in 0..500 {
+            let key = vec![rng.range(1, 5) as u8];
+            match rng.one_in(5) {
+                true => map.write::<TxnResponse>(delete(key, "", false)),
+                false => map.write::<TxnResponse>(put(key, vec![0; rng.range_log(1, 6_000) as usize], 0)),
+            };
+            let state = map.state();
+            assert!(
+                !state.is_full() && state.compacted < state.revision - 1,
+                "seed {seed}: {state:?}"
+            );
+            assert!(map.range(all_at(state.compacted.max(1))).is_ok());
+            assert_eq!(
+                map.usage(b"", 1).largest(0).1.bytes(),
+                state.used_bytes(),
+                "seed {seed}"
+            );
+        }
+        assert!(map.state().compacted > 1);
+        map.write::<TxnResponse>(put("large", vec![0; 50_000], 0));
+        assert_eq!(
+            decode_answer::<Empty>(map.apply(&put("a", "", 0))),
+            Err(Error::NoSpace)
+        );
+        assert_eq!(map.retain(1, None).1, 0, "no history is left to remove");
+    }
+}
+
+#[test]
+fn the_usage_of_prefixes_tells_live_keys_from_history_over_many_pages() {
+    let mut map = Map::default();
+    (0..3_000).for_each(|nth| _ = map.apply(&put(format!("/a/x/{nth:04}"), "v", 0)));
+    (0..3_000).for_each(|_| _ = map.apply(&put("/b/y", "123456", 0)));
+    map.apply(&put("/c", "", 0));
+    map.apply(&delete("/c", "", false));
+    let listed = |prefix, depth| {
+        let all = map.usage(prefix, depth).largest(9).0.into_iter();
+        Vec::from_iter(all.map(|sum| {
+            format!(
+                "{} {} {} {}",
+                sum.prefix.escape_ascii(),
+                sum.keys,
+                sum.live_bytes,
+                sum.history_bytes
+            )
+        }))
+    };
+    assert_eq!(
+        listed(b"", 2),
+        ["/a/x/ 3000 30000 0", "/b/y 1 10 29990", "/c 0 0 4"]
+    );
+    assert_eq!(listed(b"/b", 1), ["/b/y 1 10 29990"]);
+}
+
+#[test]
 fn a_deletion_leaves_no_row_and_ends_the_id() {
     let mut map = Map::default();
+    map.set_retention(Some(Retention::Age(1_000)));
+    map.apply(&put("marked", "", 0));
+    map.retain(1, None);
     map.write::<LeaseStatus>(grant(1));
     (0..3_000).for_each(|nth| _ = map.apply(&put(format!("{nth}"), "", 1)));
     map.write::<State>(Write::Delete(Empty {}));
@@ -509,6 +658,7 @@ fn an_import_in_any_steps_has_the_history_since_its_copy_and_notices_a_gap() {
             source: 9,
             revision,
             last_run,
+            prefix: Bytes::new(),
         }),
         ..nothing()
     };

@@ -22,15 +22,14 @@ const FINDINGS_MAX: usize = 6;
 const ASKED_AT_ONCE: usize = 64;
 
 pub(super) fn run(target: &Target, format: Format) -> Result<(), Failure> {
-    let health = ask(target)?;
+    let mut health = ask(target)?;
     let mut verdict = health.verdict();
     // These states are stored in the shards. Reading them could take a whole timeout in an outage, or be forbidden.
     if verdict.level < Level::Outage {
+        health.add_key_spaces(super::etcd::states(target).unwrap_or_default());
+        verdict = health.verdict();
         if let Ok(Some(text)) = unfinished_import(&nodes(target, Duration::ZERO)?) {
             verdict.warn("import", text);
-        }
-        for text in super::etcd::warnings(target).unwrap_or_default() {
-            verdict.warn("etcd", text);
         }
     }
     if format == Format::Json {
@@ -161,7 +160,7 @@ fn ask_node(target: &Target, address: &str) -> Result<NodeReport, String> {
         archive_age_s: number("archive_age_seconds:"),
         is_archive_restorable: number("archive_restorable:") == Some(1),
         backup_age_s: number("backup_age_seconds:"),
-        indexes: Default::default(),
+        ..NodeReport::default()
     })
 }
 

@@ -22,7 +22,13 @@ pub(super) fn hot_keys(target: &Target, format: Format) -> Result<(), Failure> {
         |row| {
             vec![
                 ("commands/min", cell(row.number("commands"))),
-                ("database", cell(row.number("database"))),
+                (
+                    "database",
+                    match row.text("key-space") {
+                        "" => cell(row.number("database")),
+                        name => format!("etcd {name}"),
+                    },
+                ),
                 ("shard", cell(row.number("shard"))),
                 ("key", row.text("key").to_owned()),
             ]

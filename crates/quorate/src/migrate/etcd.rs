@@ -1,11 +1,15 @@
-//! `import` and `compare` with an `etcd://` address: its flags, and what is printed.
+//! `import` and `compare` with an `etcd://` address or a snapshot file of etcd: their flags, and what is printed.
 
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::Read;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
 use quorate_client::{Credentials, Endpoint, Login, Tls};
-use quorate_migrate::etcd::{Difference, Imported, Mismatch};
+use quorate_migrate::etcd::{Difference, Imported, Logins, Mismatch, Preview, is_snapshot};
 use quorate_model_etcd::Name;
 use quorate_text::{Url, host_and_port};
 use serde_json::{Value, json};
@@ -13,6 +17,10 @@ use serde_json::{Value, json};
 use super::redis::with_files;
 use crate::cli::Failure;
 use crate::ctl::etcd::parse_name;
+use crate::ctl::table::{self, Format, size};
+
+/// A dry run lists so many prefixes.
+const PREFIXES_MAX: usize = 200;
 
 /// The key space, and the credentials for etcd in addition to those in its URL.
 #[derive(Args, Clone, Default, PartialEq, Debug)]
@@ -20,7 +28,10 @@ pub(super) struct EtcdArgs {
     /// The key space of the cluster [default: default]
     #[arg(long, help_heading = "etcd", value_name = "NAME", value_parser = parse_name)]
     pub(super) etcd_key_space: Option<Name>,
-    /// Log in to etcd as this user, who must be allowed to read all keys
+    /// Take only the keys with this prefix, which they keep; an import also brings the roles for them, and their users
+    #[arg(long, help_heading = "etcd", value_name = "PREFIX")]
+    etcd_prefix: Option<OsString>,
+    /// Log in to etcd as this user, who must be allowed to read the keys
     #[arg(
         long,
         help_heading = "etcd",
@@ -43,6 +54,28 @@ pub(super) struct EtcdArgs {
 }
 
 impl EtcdArgs {
+    pub(super) fn prefix(&self) -> Bytes {
+        self.etcd_prefix
+            .clone()
+            .unwrap_or_default()
+            .into_encoded_bytes()
+            .into()
+    }
+
+    /// Whether an import is to read `source` as a snapshot file of etcd. The flags can say so too, so that a file whose start
+    /// is damaged gets the error of such a file.
+    pub(super) fn is_file(&self, source: &str) -> bool {
+        if source == "-" || Url::parse(source).is_some() {
+            return false;
+        }
+        // Reading from a pipe would take the bytes away from another kind of import.
+        let mut first = Vec::new();
+        if std::fs::metadata(source).is_ok_and(|found| found.is_file()) {
+            _ = File::open(source).and_then(|file| file.take(64).read_to_end(&mut first));
+        }
+        is_snapshot(&first) || self.etcd_key_space.is_some() || self.etcd_prefix.is_some()
+    }
+
     /// The members, if `text` is `etcd[s]://[USER:PASSWORD@]HOST:PORT[,HOST:PORT…]`.
     pub(super) fn members(&self, text: &str) -> Result<Option<Vec<Endpoint>>, Failure> {
         let url = match Url::parse(text) {
@@ -94,21 +127,94 @@ impl EtcdArgs {
     }
 }
 
-pub(super) fn report(imported: Imported, time: Duration, as_json: bool) -> String {
+pub(super) fn report(imported: &Imported, time: Duration, as_json: bool) -> String {
     let (
         Imported {
             keys,
             leases,
             revision,
+            logins,
         },
         seconds,
     ) = (imported, time.as_millis() as f64 / 1000.0);
-    match as_json {
-        true => {
-            json!({ "keys": keys, "leases": leases, "revision": revision, "seconds": seconds }).to_string()
-        }
-        false => format!("imported {keys} keys and {leases} leases at revision {revision} in {seconds:.1} s"),
+    if as_json {
+        return json!({ "keys": keys, "leases": leases, "revision": revision, "seconds": seconds, "logins": logins }).to_string();
     }
+    let mut lines = vec![format!(
+        "imported {keys} keys and {leases} leases at revision {revision} in {seconds:.1} s"
+    )];
+    lines.extend(logins.iter().flat_map(login_lines));
+    lines.join("\n")
+}
+
+/// What a dry run prints.
+pub(super) fn preview(preview: Preview, as_json: bool) -> String {
+    let bytes = preview.quota_bytes();
+    let Preview {
+        revision,
+        keys,
+        leases,
+        prefixes,
+        refused,
+        reasons,
+        logins,
+        ..
+    } = preview;
+    let (leases, (largest, rest)) = (leases.len(), prefixes.largest(PREFIXES_MAX));
+    let mut rows = Vec::from_iter(
+        largest
+            .iter()
+            .map(|sum| (sum.prefix.escape_ascii().to_string(), sum)),
+    );
+    rows.extend((rest.keys > 0).then(|| ("(others)".to_owned(), &rest)));
+    if as_json {
+        let prefixes = rows
+            .iter()
+            .map(|(prefix, sum)| json!({ "prefix": prefix, "keys": sum.keys, "bytes": sum.live_bytes }));
+        let prefixes = Vec::from_iter(prefixes);
+        return json!({
+            "keys": keys, "leases": leases, "revision": revision, "bytes": bytes, "prefixes": prefixes,
+            "refused": refused, "reasons": reasons, "logins": logins,
+        })
+        .to_string();
+    }
+    let mut lines = vec![format!(
+        "would import {keys} keys with {leases} leases at revision {revision}, which take {} of a quota",
+        size(bytes)
+    )];
+    let rows = rows.into_iter().map(|(prefix, sum)| {
+        vec![
+            ("keys", sum.keys.to_string()),
+            ("size", size(sum.live_bytes)),
+            ("prefix", prefix),
+        ]
+    });
+    lines.extend(
+        table::text(&Vec::from_iter(rows), Format::Wide)
+            .lines()
+            .map(str::to_owned),
+    );
+    lines.extend(logins.iter().flat_map(login_lines));
+    lines.extend(reasons.iter().map(|reason| format!("refused: {reason}")));
+    lines.join("\n")
+}
+
+fn login_lines(logins: &Logins) -> Vec<String> {
+    let lists = [
+        ("roles", &logins.roles, ""),
+        ("users", &logins.users, ""),
+        ("there already, and kept", &logins.kept, ""),
+        (
+            "passwords cannot be copied",
+            &logins.need_passwords,
+            "; each of these logs in by a certificate in its name, or after ACL SETUSER NAME >PASSWORD",
+        ),
+    ];
+    let lists = lists.into_iter().filter(|(_, names, _)| !names.is_empty());
+    let lines = lists.map(|(what, names, advice)| format!("{what}: {}{advice}", names.join(", ")));
+    lines
+        .chain(logins.left_out.iter().map(|what| format!("left out: {what}")))
+        .collect()
 }
 
 pub(super) fn json_of(difference: &Difference) -> Value {

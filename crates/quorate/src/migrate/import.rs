@@ -1,13 +1,13 @@
-//! `import`: copies keys from a running Redis or etcd, an RDB file or an append-only file, or runs a file of commands.
+//! `import`: copies keys from a running Redis or etcd, or from their files, or runs a file of commands.
 
 use std::num::NonZeroU32;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use quorate_client::Endpoint;
-use quorate_migrate::etcd::Sides;
+use quorate_migrate::etcd::{Logins, Sides};
 use quorate_migrate::{Choices, Following, Import, Signals, Tally};
 use quorate_model_redis::DATABASES;
 use signal_hook::consts::SIGUSR1;
@@ -15,7 +15,7 @@ use signal_hook::consts::SIGUSR1;
 use super::etcd::{self, EtcdArgs};
 use super::redis::RedisArgs;
 use super::report::dry_run;
-use super::{Existing, Screen, nodes, report, verdict};
+use super::{Existing, INCOMPLETE, Screen, nodes, report, verdict};
 use crate::cli::Failure;
 use crate::kv::Target;
 use crate::serve::watch_signals;
@@ -31,7 +31,7 @@ use crate::serve::watch_signals;
                   but what was named as left out; 1 it has stopped or not begun; 3 it is too late to resume."
 )]
 pub struct ImportArgs {
-    /// A redis[s]:// or etcd[s]:// URL, an RDB file, an appendonlydir or append-only file, a file of commands (lines or RESP), or - for standard input
+    /// A redis[s]:// or etcd[s]:// URL, a snapshot file of etcd, an RDB file, an appendonlydir or append-only file, a file of commands (lines or RESP), or - for standard input
     source: String,
     /// Copy the running Redis or etcd, and apply its changes until SIGTERM or SIGINT
     #[arg(long, conflicts_with_all = ["existing", "dry_run", "rate", "state"])]
@@ -45,13 +45,16 @@ pub struct ImportArgs {
     /// With --follow, do not ask this former replica or master of the source for newer writes; may be repeated
     #[arg(long, value_name = "HOST:PORT", requires = "follow")]
     ignore_server: Vec<String>,
-    /// Also copy the users of the running Redis, after the keys
+    /// Also copy the users of the running Redis, after the keys; or those of the etcd, with their roles
     #[arg(long)]
     users: bool,
+    /// Copy no users and roles of the etcd, even with --etcd-prefix
+    #[arg(long, conflicts_with = "users")]
+    no_users: bool,
     /// Also create the users of this ACL file, after the keys
     #[arg(long, value_name = "FILE", conflicts_with = "users")]
     acl_file: Option<PathBuf>,
-    /// What happens to a key that the cluster has already; without this, the cluster must have no keys
+    /// What happens to a key that the cluster has already; without this, the cluster must have no keys. A snapshot of etcd can replace its whole key space
     #[arg(long, value_name = "WHAT")]
     existing: Option<Existing>,
     /// Take only this database of the source [default: all]
@@ -85,8 +88,10 @@ pub struct ImportArgs {
 
 /// Imports, and prints the counts.
 pub fn run(args: &ImportArgs) -> Result<(), Failure> {
-    if let Some(members) = args.etcd.members(&args.source)? {
-        return from_etcd(args, members);
+    if args.etcd.is_file(&args.source) {
+        return from_etcd(args, None);
+    } else if let Some(members) = args.etcd.members(&args.source)? {
+        return from_etcd(args, Some(members));
     } else if args.copy_again && !args.follow {
         return Err(Failure::usage("--copy-again needs --follow"));
     }
@@ -147,33 +152,66 @@ fn signals() -> Result<Signals, Failure> {
     Ok(signals)
 }
 
-fn from_etcd(args: &ImportArgs, members: Vec<Endpoint>) -> Result<(), Failure> {
-    let for_redis = [
-        ("--users", args.users),
+/// Without `members`, the source is a snapshot file.
+fn from_etcd(args: &ImportArgs, members: Option<Vec<Endpoint>>) -> Result<(), Failure> {
+    let file = members.is_none().then(|| Path::new(&args.source));
+    let unfit = [
+        ("--follow", args.follow && file.is_some()),
+        ("--copy-again", args.copy_again && file.is_some()),
+        ("--rate", args.rate.is_some() && file.is_some()),
         ("--acl-file", args.acl_file.is_some()),
-        ("--existing", args.existing.is_some()),
+        ("--existing", args.existing.is_some() && file.is_none()),
+        ("--existing keep", args.existing == Some(Existing::Keep)),
         ("--database", args.database.is_some()),
         ("--into", args.into.is_some()),
-        ("--dry-run", args.dry_run),
         ("--ignore-server", !args.ignore_server.is_empty()),
     ];
-    if let Some((flag, _)) = for_redis.iter().find(|(_, is_given)| *is_given) {
-        return Err(Failure::usage(format!("{flag} is not for an import from etcd")));
+    if let Some((flag, _)) = unfit.iter().find(|(_, is_given)| *is_given) {
+        let source = file.map_or("etcd", |_| "a snapshot of etcd");
+        return Err(Failure::usage(format!(
+            "{flag} is not for an import from {source}"
+        )));
     }
     let (begun, screen, signals) = (
         Instant::now(),
         Screen::new(),
         args.follow.then(signals).transpose()?,
     );
+    let prefix = args.etcd.prefix();
     let sides = Sides {
-        members,
+        members: members.unwrap_or_default(),
+        takes_users: (args.users || args.no_users || !prefix.is_empty()).then_some(!args.no_users),
+        prefix,
         nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
         name: args.etcd.etcd_key_space.clone().unwrap_or_default(),
         rate: args.rate,
         observer: &screen,
     };
-    let imported = sides.import(signals.as_ref().map(|signals| &*signals.stop), args.copy_again);
+    let left_out = |logins: &Option<Logins>| logins.as_ref().map_or(0, |logins| logins.left_out.len());
+    let (text, refused, left_out) = if args.dry_run {
+        let preview = file.map_or_else(|| sides.preview(), |path| sides.preview_file(path));
+        let preview = preview.inspect_err(|_| screen.clear())?;
+        let (refused, left_out) = (preview.refused, left_out(&preview.logins));
+        (etcd::preview(preview, args.json), refused, left_out)
+    } else {
+        let imported = match file {
+            Some(path) => sides.import_file(path, args.existing.is_some()),
+            None => sides.import(signals.as_ref().map(|signals| &*signals.stop), args.copy_again),
+        };
+        let imported = imported.inspect_err(|_| screen.clear())?;
+        (
+            etcd::report(&imported, begun.elapsed(), args.json),
+            0,
+            left_out(&imported.logins),
+        )
+    };
     screen.clear();
-    println!("{}", etcd::report(imported?, begun.elapsed(), args.json));
-    Ok(())
+    println!("{text}");
+    match (refused, left_out) {
+        (0, 0) => Ok(()),
+        (0, count) => Err(Failure::new(format!("{count} left out")).with_code(INCOMPLETE)),
+        (count, _) => Err(Failure::new(format!(
+            "an import would fail, because {count} keys are refused"
+        ))),
+    }
 }

@@ -2,13 +2,15 @@
 
 use std::fs::File;
 use std::process::Child;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use quorate_client::resp::Reply;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use super::{bound, command, expect, revision, start};
-use crate::support::{Cluster, free_ports, until};
+use super::{base64, bound, command, expect, revision, start};
+use crate::support::{Cluster, ask, free_ports, ok, until};
 
 /// An import that has caught up. Dropping it is a crash.
 struct Following(Child);
@@ -160,4 +162,77 @@ fn an_imported_lease_expires() {
         "imported 1 keys and 1 leases",
     );
     assert_eq!(target.watch("", 3).events(1), ["3 -/a"]);
+}
+
+#[test]
+fn a_prefix_moves_with_its_leases_and_roles_while_others_go_on_writing() {
+    let ((_from, [source]), (cluster, [target])) = (start::<1>(), start::<1>());
+    for (id, team) in [(1, "a"), (2, "b")] {
+        source.add_team(team);
+        source.call("lease/grant", json!({ "ID": id, "TTL": 600 }));
+        source.put(&format!("/{team}/old"), "1", id);
+        expect(&cluster, &format!("ctl etcd create {team}"), 0, "");
+    }
+    let url = format!("etcd://127.0.0.1:{}", source.0);
+    let of_a = format!("{url} --etcd-prefix /a/ --etcd-key-space a");
+    expect(
+        &cluster,
+        &format!("import {url} --dry-run"),
+        0,
+        "not copied without --users",
+    );
+    expect(
+        &cluster,
+        &format!("import {of_a} --dry-run"),
+        0,
+        "roles: a\nusers: a\npasswords cannot be copied: a;",
+    );
+    assert_eq!(ask(&mut cluster.client(0), "ACL GETUSER a"), Reply::Nil);
+
+    drop(Following::start(&cluster, &format!("import {of_a}")));
+    let puts = ["/b/1", "/a/new", "/b/2"].map(|key| json!({ "request_put": { "key": base64(key) } }));
+    let changed = revision(&source.call("kv/txn", json!({ "success": puts })));
+    expect(
+        &cluster,
+        &format!("import {}", of_a.replace("/a/", "/b/")),
+        1,
+        "import of the prefix \"/a/\"",
+    );
+    let (import, is_done) = (
+        Following::start(&cluster, &format!("import {of_a}")),
+        AtomicBool::new(false),
+    );
+    source.call("lease/grant", json!({ "ID": 3, "TTL": 600 }));
+    let seen = revision(&source.put("/a/last", "", 3));
+    std::thread::scope(|scope| {
+        scope.spawn(|| while !is_done.load(Relaxed) && revision(&source.put("/b/busy", "", 0)) > 0 {});
+        let code = import.cut_over();
+        is_done.store(true, Relaxed);
+        assert_eq!(code, Some(0));
+    });
+    expect(&cluster, &format!("compare {of_a}"), 0, "compared 3 keys");
+    assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER a >pw"), ok());
+    let team = target.log_in("a");
+    assert_eq!(
+        team.call("lease/leases", json!({}))["leases"],
+        json!([{ "ID": "1" }, { "ID": "3" }])
+    );
+    assert_eq!(
+        team.watch("/a", changed).events(2),
+        [format!("{changed} /a/new"), format!("{seen} /a/last")]
+    );
+    assert!(revision(&team.put("/a/more", "", 0)) > seen);
+    assert_eq!(team.put("/b/1", "", 0)["code"], 7);
+
+    // A team's own login is enough while its clients are stopped. Its name is taken here.
+    let of_b = format!(
+        "import {} --etcd-prefix /b/ --etcd-key-space b",
+        url.replace("//", "//b:pw@")
+    );
+    assert_eq!(
+        ask(&mut cluster.client(0), "ACL SETUSER b on >other ~* +@all"),
+        ok()
+    );
+    expect(&cluster, &format!("{of_b} --follow"), 1, "who may read all keys");
+    expect(&cluster, &of_b, 5, "left out: user \"b\"");
 }

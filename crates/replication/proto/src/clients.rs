@@ -173,7 +173,7 @@ wire! {
     /// A key that is often used.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct HotKey {
-        /// The key's database, by the cluster's own number. Clients in single mode see other numbers.
+        /// The key's database, by the cluster's own number, or [`HotKey::OF_ETCD`]. Clients in single mode see other numbers.
         pub database: u8,
         /// SipHash-1-3 of the whole key, under a key of zeros.
         pub digest: u64,
@@ -184,4 +184,9 @@ wire! {
         /// How many of the sampled commands have named it.
         pub samples: u64,
     }
+}
+
+impl HotKey {
+    /// The `database` of etcd's keys. Their `text` begins with the name of their key space and a space.
+    pub const OF_ETCD: u8 = u8::MAX;
 }

@@ -16,7 +16,7 @@ pub const CLUSTER_VERSION_MIN: u16 = 19;
 
 /// The newest cluster version that this build supports. It is also its newest peer protocol version, which is how other
 /// nodes learn what it supports.
-pub const CLUSTER_VERSION_MAX: u16 = 23;
+pub const CLUSTER_VERSION_MAX: u16 = 24;
 
 /// A feature that requires a cluster version above [`CLUSTER_VERSION_MIN`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,6 +45,8 @@ pub enum Feature {
     PackedElements,
     /// Search indexes: their rows, the steps that fill them, their queries, and ACL rules that name their commands.
     Search,
+    /// Automatic compaction of etcd's key spaces, etcd's roles, and imports of a prefix.
+    EtcdAdministration,
 }
 
 impl Feature {
@@ -60,6 +62,7 @@ impl Feature {
             | Self::AlwaysAtomic => 21,
             Self::PackedElements => 22,
             Self::Search => 23,
+            Self::EtcdAdministration => 24,
         }
     }
 }

@@ -63,6 +63,7 @@ mod region;
 mod registration;
 mod relay;
 mod reply;
+mod retention;
 mod roles;
 mod safe_point;
 mod sentinel;
@@ -149,6 +150,7 @@ pub use registration::{
 };
 pub use relay::{CircuitBody, CircuitHello, CircuitMessage, SendOrder};
 pub use reply::{Elements, OpenArray, Reply, ReplyCursor, ReplyWriter, Resp, Token, put_number_line};
+pub use retention::Retention;
 pub use roles::Roles;
 pub use safe_point::{SafePoint, SafePointCommand, SafePointHold};
 pub use sentinel::{MasterClaim, SentinelHello, SentinelReport};

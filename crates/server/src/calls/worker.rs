@@ -47,11 +47,19 @@ pub(crate) struct Calls {
     /// to take an outcome.
     waiting: Vec<ActiveCall>,
     hashing: BTreeMap<RequestId, ActiveCall>,
-    changing_users: BTreeMap<RequestId, ActiveCall>,
+    changing_users: BTreeMap<RequestId, (ActiveCall, AfterChange)>,
     in_store: BTreeMap<RequestId, (ActiveCall, Expected)>,
     surveying: BTreeMap<RequestId, ActiveCall>,
     worker: u64,
     last_number: u64,
+}
+
+/// What a call does once its change of the users is in force.
+enum AfterChange {
+    /// The change was its request.
+    Answer,
+    /// The change had to precede its request, which starts again.
+    Repeat,
 }
 
 /// The node state that is needed to authorize and route requests.
@@ -187,23 +195,38 @@ impl Calls {
             self.surveying.insert(id, active);
             return Some(Step::Survey { id, subject });
         }
-        let by = || {
-            who(
-                login.map_or(&[][..], |login| login.user().name()),
-                active.call.caller.address,
-            )
-        };
+        if request.cluster_version() > context.cluster_version {
+            self.answer(active, Err(Fault::Refused.because(etcd::TOO_EARLY)));
+            return None;
+        }
+        let address = active.call.caller.address;
+        let by = || who(login.map_or(&[][..], |login| login.user().name()), address);
         if let Request::EtcdAdmin(name, etcd::Admin::Delete) = &request
             && let Some(change) = context.access.users.eviction(name)
         {
             let (id, by) = (self.next_id(), by());
             active.call.requests.push_front(request);
-            self.changing_users.insert(id, active);
+            self.changing_users.insert(id, (active, AfterChange::Repeat));
             return Some(Step::ChangeUsers { id, change, by });
         }
         active.audit = request
             .audited()
             .map(|command| Audit::new(by(), command.split(' ').map(str::as_bytes)));
+        if let Request::Etcd(to, etcd::Call::Auth(call)) = request {
+            let outcome = match call {
+                etcd::AuthCall::Change(change) => match change.within(&to.name) {
+                    Ok(change) => {
+                        let id = self.next_id();
+                        self.changing_users.insert(id, (active, AfterChange::Answer));
+                        return Some(Step::ChangeUsers { id, change, by: by() });
+                    }
+                    Err(error) => Err(Fault::Refused.because(error.reason())),
+                },
+                read => read.read(&context.access.users, &to.name),
+            };
+            self.answer(active, outcome);
+            return None;
+        }
         let (mut read_from, mut answer_bytes_max, mut wanted) = (ReadFrom::Leader, None, None);
         if let Request::Ordered(call) = &mut request {
             if let Err(failed) = call.check() {
@@ -273,16 +296,19 @@ impl Calls {
         self.waiting.push(active);
     }
 
-    /// Starts a request again after the change of users that it needs, or fails it with that change's error.
+    /// Goes on with a call whose change of the users has ended.
     pub(crate) fn users_changed(&mut self, id: RequestId, changed: Changed) {
-        let Some(mut active) = self.changing_users.remove(&id) else {
+        let Some((mut active, after)) = self.changing_users.remove(&id) else {
             return;
         };
-        match changed {
-            Ok(_) => self.waiting.push(active),
-            Err(text) => {
+        match (after, changed) {
+            (AfterChange::Answer, changed) => {
+                self.answer(active, changed.map(|_| Done::Ok).map_err(Into::into))
+            }
+            (AfterChange::Repeat, Ok(_)) => self.waiting.push(active),
+            (AfterChange::Repeat, Err(why)) => {
                 active.call.requests.pop_front();
-                self.answer(active, Err(Fault::Unavailable.because(text)));
+                self.answer(active, Err(Fault::Unavailable.because(why.to_string())));
             }
         }
     }

@@ -12,7 +12,7 @@ use toml::Value;
 use super::security::{Nodes, Secret};
 use super::values::{
     ByteSize, HostPort, HostPorts, LabelList, LogFormat, LogSync, Members, PipelineOrder, Rate, RedisMode,
-    RoleList, Switch,
+    Retention, RoleList, Switch,
 };
 
 impl<'de> Deserialize<'de> for HostPort {
@@ -117,6 +117,18 @@ impl<'de> Deserialize<'de> for ByteSize {
     }
 }
 
+impl<'de> Deserialize<'de> for Retention {
+    /// A number gets the error that lists the forms.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = Value::deserialize(deserializer)?;
+        value
+            .as_str()
+            .unwrap_or_default()
+            .parse()
+            .map_err(D::Error::custom)
+    }
+}
+
 impl<'de> Deserialize<'de> for Rate {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         match Value::deserialize(deserializer)? {
@@ -144,7 +156,9 @@ macro_rules! shown_as_displayed {
     )+};
 }
 
-shown_as_displayed!(u32, u64, f64, String, ByteSize, HostPort, Members, Rate, RoleList);
+shown_as_displayed!(
+    u32, u64, f64, String, ByteSize, HostPort, Members, Rate, Retention, RoleList
+);
 shown_as_displayed!(LogFormat, LogSync, PipelineOrder, RedisMode, Switch);
 
 impl Shown for PathBuf {

@@ -70,6 +70,7 @@ impl Security {
             identity: layer.tls_cert.clone().zip(layer.tls_key.clone()),
             authority: layer.tls_ca.clone(),
             client_authority: layer.tls_client_ca.clone(),
+            etcd_client_authority: layer.etcd_client_ca.clone(),
             secret: layer.cluster_secret_file.clone(),
             allows_plain_peers: settings.plain_peers,
         };
@@ -78,6 +79,7 @@ impl Security {
             &layer.tls_key,
             &layer.tls_ca,
             &layer.tls_client_ca,
+            &layer.etcd_client_ca,
         ];
         if files.identity.is_none()
             && (layer.tls_listen.is_some() || others.iter().any(|file| file.is_some()))

@@ -18,8 +18,8 @@ use quorate_store::WORKERS_MAX;
 use super::declare::settings;
 use super::security::{Nodes, Secret};
 use super::values::{
-    ByteSize, HostPort, LabelList, LogFormat, LogSync, Members, PipelineOrder, Rate, RedisMode, RoleList,
-    Switch,
+    ByteSize, HostPort, LabelList, LogFormat, LogSync, Members, PipelineOrder, Rate, RedisMode, Retention,
+    RoleList, Switch,
 };
 use crate::memory;
 
@@ -180,6 +180,14 @@ settings! {
         /// host of `--advertise-listen`.
         #[arg(hide_short_help = true)]
         advertise_etcd: Address = "`--etcd-listen`";
+        /// CA from which etcd's clients must present a certificate. It replaces `--tls-client-ca` on their port, and leaves the
+        /// other ports as they are.
+        #[arg(hide_short_help = true)]
+        etcd_client_ca: File;
+        /// How much history is kept in the key spaces that have no [retention](../etcd-key-spaces.md#retention) of their own:
+        /// `forever`, an age such as `5m`, or a count such as `10000revisions`. Give all nodes the same.
+        #[arg(hide_short_help = true)]
+        etcd_retention: Retention as Retention = Retention::default();
         /// Largest request that writes, like etcd's `--max-request-bytes`.
         #[arg(hide_short_help = true)]
         etcd_request_bytes_max: Size as usize = ByteSize::kib(1536), in ByteSize::kib(1)..=ByteSize::mib(10);

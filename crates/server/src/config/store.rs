@@ -27,6 +27,7 @@ impl Settings {
             log_compaction: self.log_compaction,
             low_space_bytes: self.low_space_bytes,
             txn_retention_ms: u64::from(self.txn_retention_s) * 1000,
+            etcd_retention: self.etcd_retention.0,
             session_ttl_ms: u64::from(self.session_ttl_s) * 1000,
             sessions_max: u64::from(self.sessions_max_per_shard),
             session_bytes_max: self.session_bytes_max_per_shard,

@@ -81,6 +81,24 @@ macro_rules! display_by_name {
 
 display_by_name!(RedisMode, PipelineOrder, LogSync, LogFormat, Switch);
 
+/// A [`quorate_proto::Retention`] that can be read from a file of settings.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Retention(pub quorate_proto::Retention);
+
+impl FromStr for Retention {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self)
+    }
+}
+
+impl fmt::Display for Retention {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 /// `host:port`. The host is a name or an address and is resolved when it is used, not when it is read, because
 /// what a name means may change while the node runs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -6,14 +6,16 @@ use std::time::Duration;
 use quorate_acl::Table;
 use quorate_api::etcd::{Call, Destination};
 use quorate_api::{Outcome, Request};
-use quorate_etcd::{Facts, Login, Node, Options, Permit};
+use quorate_etcd::{Ended, Facts, Login, Node, Options, Permit};
 use quorate_model_etcd::Name;
-use quorate_proto::KeySpace;
-use quorate_tikv::{Ending, Pending};
+use quorate_model_etcd::messages::inner::State;
+use quorate_proto::{KeySpace, SAMPLED_ONE_IN};
+use quorate_tikv::Pending;
 
 use super::{Server, UNDER_WAY_MAX};
 use crate::calls::{Caller, Proof};
 use crate::config::ServerConfig;
+use crate::{clock, metrics};
 
 pub(super) fn front_end(
     config: &ServerConfig,
@@ -113,12 +115,30 @@ impl Node for ThisNode {
             .collect()
     }
 
-    fn count(&self, method: &'static str, ending: Ending, took: Duration) {
-        let mut durations = self.0.shared.grpc.durations();
-        durations
-            .entry((method, ending))
-            .or_default()
-            .record(took.as_micros() as u64, 1);
+    fn count(&self, call: &Ended<'_>) {
+        let (took_us, diagnosis) = (call.took.as_micros() as u64, &self.0.diagnosis);
+        let number = self.0.shared.grpc.calls().count_etcd(call, took_us);
+        let name = || call.key_space.map(Name::to_string);
+        if took_us >= diagnosis.slow_us() && !call.is_long {
+            let (client, wall_ms) = (call.client.to_string(), clock::now().wall_ms);
+            diagnosis.log_slow_call(
+                (call.method, name().as_deref()),
+                call.first_key(),
+                client,
+                took_us,
+                wall_ms,
+            );
+        }
+        // Taking every n-th call could fall into step with a client's loop.
+        if quorate_random::scatter(number).is_multiple_of(SAMPLED_ONE_IN)
+            && let Some((name, key)) = name().zip(call.first_key())
+        {
+            diagnosis.sample_etcd_key(&name, key, clock::now().wall_ms);
+        }
+    }
+
+    fn metrics(&self, key_space: Option<(&Name, &State)>) -> String {
+        metrics::as_etcd(&self.0.shared, key_space)
     }
 
     fn closing(&self) -> Pending<'_, ()> {

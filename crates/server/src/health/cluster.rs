@@ -32,13 +32,15 @@ pub struct ClusterHealth {
     pub(super) shortage: Option<String>,
     pub(super) zones: Risks,
     pub(crate) copies: Copies,
+    /// The states of etcd's key spaces, by their names.
+    pub(super) key_spaces: BTreeMap<String, Row>,
     pub(super) reports: Reports,
 }
 
 impl ClusterHealth {
     /// The search indexes in the shards whose leaders have reported.
-    pub(crate) fn indexes(&self) -> crate::index_figures::Indexes {
-        crate::index_figures::sum(self.reports.values().flatten().map(|report| &report.indexes))
+    pub(crate) fn indexes(&self) -> crate::shard_figures::Indexes {
+        crate::shard_figures::sum(self.reports.values().flatten().map(|report| &report.indexes))
     }
 
     /// `ask` gets the stores that are not known to be down, and returns their reports.
@@ -66,6 +68,11 @@ impl ClusterHealth {
             row.insert("state".into(), "down".into());
         }
         add_rebuilding(&mut shards, &reports);
+        let led = reports
+            .values()
+            .flatten()
+            .flat_map(|report| report.key_spaces.clone());
+        let key_spaces = led.collect();
         Self {
             is_one_view,
             down: rows::down(&stores),
@@ -79,6 +86,7 @@ impl ClusterHealth {
                 .filter(|row| row.text("service") != "removed")
                 .collect(),
             shards,
+            key_spaces,
             reports,
         }
     }

@@ -97,13 +97,11 @@ impl ClusterHealth {
                 "draining" => (Level::Well, "draining"),
                 _ => (Level::Well, "up"),
             };
-            let version = self
-                .reports
-                .get(&id)
-                .and_then(|report| Some(&report.as_ref().ok()?.version));
+            let report = self.reports.get(&id).and_then(|report| report.as_ref().ok());
+            let (version, etcd) = (report.map(|it| &it.version), report.map(|it| &it.etcd_address));
             with(
                 store,
-                json!({"level": level, "condition": condition, "version": version}),
+                json!({"level": level, "condition": condition, "version": version, "etcd": etcd}),
             )
         };
         self.stores.iter().map(rate).collect()
@@ -133,6 +131,6 @@ impl ClusterHealth {
     }
 }
 
-fn with(listed: &Row, more: Value) -> Row {
+pub(super) fn with(listed: &Row, more: Value) -> Row {
     listed.clone().into_iter().chain(row(more)).collect()
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_resp::latency::ACCESSES;
 use serde::{Deserialize, Serialize};
 
 use super::rows::Row;
@@ -72,5 +73,25 @@ pub struct NodeReport {
     /// The age of the last backup.
     pub backup_age_s: Option<u64>,
     /// The search indexes in the shards that it leads.
-    pub indexes: crate::index_figures::Indexes,
+    pub indexes: crate::shard_figures::Indexes,
+    /// The states of those of etcd's key spaces that it leads, by their names.
+    pub key_spaces: BTreeMap<String, Row>,
+    /// What the clients of each key space do there.
+    pub etcd_loads: BTreeMap<String, KeySpaceLoad>,
+    /// Its address for etcd's clients.
+    pub etcd_address: Option<String>,
+}
+
+/// How busy one of etcd's key spaces is on a node.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeySpaceLoad {
+    /// The reads, writes and other calls since the node's start.
+    pub calls: [u64; ACCESSES.len()],
+    /// Those of them that have failed.
+    pub errors: u64,
+    /// The open connections.
+    pub connections: u64,
+    /// The open watches.
+    pub watches: u64,
 }

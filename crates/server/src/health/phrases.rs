@@ -7,8 +7,13 @@ const IDS_MAX: usize = 5;
 
 /// `store 4`, `stores 4, 5`, `stores 1, 2, 3, 4, 5 and 20 more`.
 pub fn named(noun: &str, ids: &BTreeSet<u64>) -> String {
-    let first = Vec::from_iter(ids.iter().take(IDS_MAX).map(u64::to_string)).join(", ");
-    match ids.len() {
+    listed(noun, ids.iter().collect())
+}
+
+/// The same for anything that has a name.
+pub fn listed(noun: &str, names: Vec<impl ToString>) -> String {
+    let first = Vec::from_iter(names.iter().take(IDS_MAX).map(ToString::to_string)).join(", ");
+    match names.len() {
         1 => format!("{noun} {first}"),
         ..=IDS_MAX => format!("{noun}s {first}"),
         all => format!("{noun}s {first} and {} more", all - IDS_MAX),

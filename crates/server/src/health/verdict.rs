@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::cluster::ClusterHealth;
 use super::disks;
+use super::key_spaces::{FULL, NEARLY_FULL};
 use super::phrases::{counted, named, subject};
 use super::replicas::has_leader;
 use super::rows::unknown_slots;
@@ -18,6 +19,8 @@ use crate::agreement::DISAGREEMENT;
 const ARCHIVE_LATE: &str = "archive-late";
 const ARCHIVE_INCOMPLETE: &str = "archive-incomplete";
 const BACKUP: &str = "backup";
+
+const QUOTA: &str = "quota";
 
 const ONLY_WARNINGS: &str = "all is well, but for the warnings";
 
@@ -117,11 +120,15 @@ impl ClusterHealth {
             Level::Outage if has(&["settings"]) => "serving, but the nodes disagree",
             Level::Outage => "writes are refused",
             Level::Problem => "serving, but it needs attention",
+            Level::Warning if !self.key_spaces_that_are(FULL).is_empty() => {
+                "serving, but a key space is full"
+            }
             Level::Warning if has(&[ARCHIVE_LATE, ARCHIVE_INCOMPLETE, BACKUP]) => {
                 "serving, but not all can be restored"
             }
             Level::Warning if has(&["zone"]) => "serving, but not safe from the loss of a zone",
             Level::Warning if has(&["saturated"]) => "serving, but overloaded",
+            Level::Warning if has(&[QUOTA]) => "serving, but a key space is nearly full",
             Level::Warning => ONLY_WARNINGS,
             Level::Well => "all is well",
         };
@@ -209,6 +216,21 @@ impl ClusterHealth {
 
     fn add_warnings(&self, verdict: &mut HealthVerdict) {
         use Level::Warning;
+        let advice = "compact, set a retention or raise the quota (`quorate ctl etcd --help`)";
+        verdict.add(
+            Warning,
+            "etcd",
+            self.about_key_spaces(FULL, &format!(", so puts are refused; {advice}")),
+        );
+        verdict.add(
+            Warning,
+            QUOTA,
+            self.about_key_spaces(NEARLY_FULL, &format!("; {advice}")),
+        );
+        for state in ["importing", "restoring"] {
+            let effect = ", so clients are refused until that has ended";
+            verdict.add(Warning, "etcd", self.about_key_spaces(state, effect));
+        }
         let saturated = self
             .reports
             .values()

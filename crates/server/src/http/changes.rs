@@ -12,7 +12,7 @@ use axum::extract::rejection::BytesRejection;
 use axum::extract::{Extension, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::Response;
-use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT};
+use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT, parse_retention};
 use quorate_api::{Done, Request};
 use quorate_proto::{Answer, GroupId, KeySpace, PlacementCommand, Service};
 use quorate_request::Address;
@@ -26,7 +26,7 @@ use super::node::{ApiError, Node, json_response};
 use crate::status::Shared;
 
 /// Each change, with an example of its body.
-pub(super) const CHANGES: [(&str, &str); 16] = [
+pub(super) const CHANGES: [(&str, &str); 18] = [
     ("join", r#"{"groups": {"2": [4, 5, 6]}}"#),
     ("leave", r#"{"groups": [2]}"#),
     ("move", r#"{"shard": 3, "group": 2}"#),
@@ -42,6 +42,8 @@ pub(super) const CHANGES: [(&str, &str); 16] = [
     ("recover", r#"{"lost": [4, 5], "tokens": ["…"]}"#),
     ("etcd-create", r#"{"name": "alpha", "quota_bytes": 8000000000}"#),
     ("etcd-quota", r#"{"name": "alpha", "quota_bytes": 0}"#),
+    ("etcd-retention", r#"{"name": "alpha", "retention": "5m"}"#),
+    ("etcd-compact", r#"{"name": "alpha", "revision": 123456}"#),
     ("etcd-delete", r#"{"name": "alpha"}"#),
 ];
 
@@ -188,6 +190,20 @@ enum Change {
 struct OfKeySpace {
     name: String,
     quota_bytes: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewRetention {
+    name: String,
+    retention: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Compaction {
+    name: String,
+    revision: i64,
 }
 
 #[derive(Deserialize)]
@@ -342,6 +358,15 @@ impl Change {
                     }
                 };
                 Change::Etcd(of.name, admin)
+            }
+            "etcd-retention" => {
+                let of: NewRetention = read(body, verb)?;
+                let retention = parse_retention(&of.retention).map_err(ApiError::request)?;
+                Change::Etcd(of.name, Admin::SetRetention(retention))
+            }
+            "etcd-compact" => {
+                let of: Compaction = read(body, verb)?;
+                Change::Etcd(of.name, Admin::Compact(of.revision))
             }
             _ => unreachable!("only the verbs of CHANGES have a route"),
         })

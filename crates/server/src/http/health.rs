@@ -21,7 +21,7 @@ use crate::status::{DiskSpeed, NodeStatus, Shared};
 /// The pause between two verdicts for the metrics.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// `GET /v1/health`. With `?rows` it also rates each store and shard, and lists the search indexes.
+/// `GET /v1/health`. With `?rows` it also rates each store and shard, and lists the search indexes and etcd's key spaces.
 pub(super) async fn health(
     State(shared): State<Arc<Shared>>,
     Extension(node): Extension<Node>,
@@ -36,6 +36,8 @@ pub(super) async fn health(
         document["store-rows"] = health.rated_stores().into();
         document["shard-rows"] = health.rated_shards().into();
         document["indexes"] = json!(health.indexes());
+        let users = shared.users().clone().unwrap_or_default();
+        document["key-space-rows"] = health.rated_key_spaces(&users).into();
     }
     Ok(json_response(&document))
 }

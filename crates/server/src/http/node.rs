@@ -85,7 +85,7 @@ pub(super) fn response_to(done: Done) -> Response {
     })
 }
 
-pub(super) fn object(row: Row) -> Map<String, Value> {
+pub(crate) fn object(row: Row) -> Map<String, Value> {
     row.into_iter()
         .map(|(name, field)| (name.to_owned(), value(field)))
         .collect()

@@ -1,12 +1,9 @@
-//! The metrics of the gRPC ports: connections and calls, etcd's key spaces, and SQL statements.
+//! The metrics of the gRPC ports: connections and calls, and SQL statements.
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_proto::KeySpace;
-
 use super::Exposition;
 use crate::grpc::Metrics;
-use crate::status::NodeStatus;
 
 impl Exposition {
     pub(super) fn grpc(&mut self, grpc: &Metrics) {
@@ -46,63 +43,13 @@ impl Exposition {
             "From the arrival of a gRPC request until its response is ready.",
             "histogram",
         );
-        let durations = grpc.durations().clone();
+        let durations = grpc.calls().durations.clone();
         for ((method, ending), histogram) in &durations {
             self.histogram(
                 name,
                 &format!("method=\"{method}\",result=\"{}\",", ending.name()),
                 histogram,
             );
-        }
-    }
-
-    /// These have etcd's names, so that its usual alerts and dashboards work. They have samples only on nodes with a port for
-    /// its clients, and most only once its key space exists.
-    pub(super) fn etcd(&mut self, front_end: Option<&quorate_etcd::Server>, status: &NodeStatus) {
-        let exists = status
-            .routes
-            .iter()
-            .any(|route| route.span.key_space() == Some(KeySpace::Etcd));
-        let facts = front_end.filter(|_| exists).map(quorate_etcd::Server::facts);
-        let watches = front_end.map(|server| server.watches().iter().map(|(_, count)| *count as u64).sum());
-        for (name, help, value) in [
-            (
-                "etcd_server_has_leader",
-                "1 if this node knows a leader of etcd's default key space.",
-                facts.map(|facts| u64::from(facts.leader != 0)),
-            ),
-            (
-                "etcd_server_is_leader",
-                "1 if this node leads etcd's default key space.",
-                facts.map(|facts| u64::from(facts.leader == status.store)),
-            ),
-            (
-                "etcd_server_leader_changes_seen_total",
-                "The term of this node's replica of etcd's default key space. It rises with each election and each move of the leader.",
-                facts.map(|facts| facts.term),
-            ),
-            (
-                "etcd_debugging_mvcc_watcher_total",
-                "Watches of etcd's clients on this node now.",
-                watches,
-            ),
-            (
-                "etcd_debugging_mvcc_slow_watcher_total",
-                "Those of them that have events to send.",
-                front_end.map(|server| server.slow_watches() as u64),
-            ),
-        ] {
-            // Despite their names, etcd's counts of watchers are gauges.
-            let is_counter = name.ends_with("_seen_total");
-            self.head(name, help, if is_counter { "counter" } else { "gauge" });
-            value
-                .into_iter()
-                .for_each(|value| self.line(name, "", value as f64));
-        }
-        let name = "etcd_disk_wal_fsync_duration_seconds";
-        self.head(name, "Syncs of the Raft log, under etcd's name.", "histogram");
-        if front_end.is_some() {
-            self.histogram(name, "", &status.sync_times);
         }
     }
 

@@ -184,7 +184,9 @@ impl Reactor {
                     Subject::SlowCommands => Seen::SlowCommands(diagnosis.slow_commands()),
                     Subject::HotKeys => Seen::HotKeys(diagnosis.hot_keys(self.times.wall_ms)),
                     Subject::Health => {
-                        let report = self.publisher.health_report(self.view.view(), self.times.wall_ms);
+                        let report =
+                            self.publisher
+                                .health_report(&self.config, self.view.view(), self.times.wall_ms);
                         Seen::Health(serde_json::to_vec(&report).unwrap_or_default().into())
                     }
                     Subject::EtcdWatches => Seen::EtcdWatches(self.publisher.etcd_watches()),

@@ -207,7 +207,7 @@ impl Reactor {
                 self.run_calls()?;
             } else {
                 self.complete(id, |session, context| {
-                    session.complete_change(id, changed, context)
+                    session.complete_change(id, changed.map_err(|why| why.to_string()), context)
                 });
             }
         }

@@ -7,7 +7,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use quorate_acl::{Change, DEFAULT, Rules, SlowHash, Table};
+use quorate_acl::{Change, ChangeError, DEFAULT, Rules, SlowHash, Table};
+use quorate_api::{Failed, Fault};
 use quorate_proto::{Answer, Users};
 use quorate_store::{ClientOutcome, Input, RequestId};
 
@@ -16,10 +17,6 @@ use crate::config::ServerConfig;
 
 /// The request id of the change in progress. No connection uses it.
 pub(crate) const UNDER_WAY: RequestId = RequestId::DRIVER_MAX;
-
-const NOT_BEGUN: &str = "NOTAPPLIED the controller does not answer; the users were not changed";
-const NOT_CONFIRMED: &str = "UNKNOWN the controller or most stores do not answer; the users may or may not have changed, and \
-                             nodes that are cut off may still serve by the old ones";
 
 /// A requested change of the users.
 pub(crate) struct ChangeRequest {
@@ -31,8 +28,33 @@ pub(crate) struct ChangeRequest {
     pub(crate) by: String,
 }
 
-/// How many of the users named in a change already existed, or the error reply.
-pub(crate) type Changed = Result<usize, String>;
+/// How many of the users named in a change already existed, or why it has not come into force.
+pub(crate) type Changed = Result<usize, Unchanged>;
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Unchanged {
+    #[error(transparent)]
+    Refused(ChangeError),
+    #[error("NOTAPPLIED the connection has ended; the users were not changed")]
+    Abandoned,
+    #[error("NOTAPPLIED the controller does not answer; the users were not changed")]
+    NotBegun,
+    #[error(
+        "UNKNOWN the controller or most stores do not answer; the users may or may not have changed, and nodes that are cut \
+         off may still serve by the old ones"
+    )]
+    NotConfirmed,
+}
+
+impl From<Unchanged> for Failed {
+    fn from(unchanged: Unchanged) -> Self {
+        match &unchanged {
+            Unchanged::Refused(error) => Fault::Refused.because(error.reason()),
+            Unchanged::Abandoned | Unchanged::NotBegun => Fault::Unavailable.because(unchanged.to_string()),
+            Unchanged::NotConfirmed => Fault::Unknown.because(unchanged.to_string()),
+        }
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Changes {
@@ -140,15 +162,12 @@ impl Changes {
                 continue;
             }
             if request.id.is_some_and(|id| !is_served(id)) {
-                self.reply(
-                    &request,
-                    Err("NOTAPPLIED the connection has ended; the users were not changed".to_owned()),
-                );
+                self.reply(&request, Err(Unchanged::Abandoned));
                 continue;
             }
             let change = self.number + 1;
             match self.table.changed(&request.change, change, wall_ms) {
-                Err(error) => self.reply(&request, Err(error.to_string())),
+                Err(error) => self.reply(&request, Err(Unchanged::Refused(error))),
                 // Only this no-op is skipped. Any other may be the retry of a change that has not reached all nodes
                 // yet.
                 Ok(table) if self.number == 0 && table == Table::default() => self.reply(&request, Ok(0)),
@@ -204,7 +223,7 @@ impl Changes {
             if is_in_force {
                 Ok(found)
             } else {
-                Err(NOT_CONFIRMED.to_owned())
+                Err(Unchanged::NotConfirmed)
             },
         );
     }
@@ -217,7 +236,7 @@ impl Changes {
             .position(|request| request.deadline_us <= now_us)
         {
             let id = self.waiting.remove(at).and_then(|request| request.id);
-            self.replies.extend(id.map(|id| (id, Err(NOT_BEGUN.to_owned()))));
+            self.replies.extend(id.map(|id| (id, Err(Unchanged::NotBegun))));
         }
         if let Some((request, ..)) = self
             .under_way
@@ -225,7 +244,7 @@ impl Changes {
             .filter(|(request, ..)| request.deadline_us <= now_us)
         {
             self.replies
-                .extend(request.id.take().map(|id| (id, Err(NOT_CONFIRMED.to_owned()))));
+                .extend(request.id.take().map(|id| (id, Err(Unchanged::NotConfirmed))));
         }
     }
 

@@ -2,7 +2,7 @@
 //! each request before it is proposed or served, and may *keep* it and let it go on later. See `plugin.rs`.
 
 use quorate_model_common::metrics::Counters;
-use quorate_proto::{Call, Op, OpaqueCall, Query};
+use quorate_proto::{Call, Op, OpaqueCall, Query, Retention};
 use quorate_raft::Index;
 use quorate_request::Span;
 
@@ -50,6 +50,8 @@ pub struct LeaderState<'a> {
     pub cluster_version: u16,
     /// The cluster's election timeout, as a measure for other waits.
     pub election_timeout_us: u64,
+    /// See [`StoreOptions::etcd_retention`](crate::StoreOptions::etcd_retention).
+    pub etcd_retention: Retention,
     /// The worker's metrics.
     pub counters: &'a mut Counters,
 }

@@ -260,6 +260,7 @@ fn state_of<'a>(io: &'a mut dyn Io, shard: &ShardState<'a>) -> LeaderState<'a> {
         recoveries: shard.raft.term().0 / RECOVERY_STRIDE,
         cluster_version: io.cluster_version(),
         election_timeout_us: io.options().election_timeout_us(),
+        etcd_retention: io.options().etcd_retention,
         counters: io.counters(),
     }
 }

@@ -7,4 +7,4 @@ mod rights;
 pub use call::Call;
 pub use quorate_store::ReadFrom;
 pub use rights::{authorize, authorize_read, authorize_write, reach};
-pub(crate) use rights::{may_destroy, may_in};
+pub(crate) use rights::{may_destroy, may_in, may_on};

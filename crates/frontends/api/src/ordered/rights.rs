@@ -150,11 +150,23 @@ pub(crate) fn may_in<'a>(
     keys: impl IntoIterator<Item = &'a Bytes>,
     range: Option<&KeyRange>,
 ) -> Result<(), Forbidden> {
+    let range = range.map(|range| (&range.start[..], &range.end[..]));
+    may_on(user, space, command, keys.into_iter().map(|key| &key[..]), range)
+}
+
+/// The same for borrowed keys. An empty end of the range is open.
+pub(crate) fn may_on<'a>(
+    user: &User,
+    space: Space<'_>,
+    command: &str,
+    keys: impl IntoIterator<Item = &'a [u8]>,
+    range: Option<(&[u8], &[u8])>,
+) -> Result<(), Forbidden> {
     let rights = Rights {
         read: command == "get",
         write: command != "get",
     };
-    let keys = keys.into_iter().map(|key| (&key[..], rights)).collect();
+    let keys = keys.into_iter().map(|key| (key, rights)).collect();
     let request = CheckedCommand {
         command,
         keys,
@@ -163,9 +175,9 @@ pub(crate) fn may_in<'a>(
     };
     gate::authorize(user, &request)?;
     match range {
-        Some(range) if !user.may_use_range(&request, &range.start, &range.end, rights) => Err(Forbidden {
+        Some((start, end)) if !user.may_use_range(&request, start, end, rights) => Err(Forbidden {
             denial: Denial::Key(0),
-            object: range.start.to_vec(),
+            object: start.to_vec(),
         }),
         _ => Ok(()),
     }

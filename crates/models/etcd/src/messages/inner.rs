@@ -40,6 +40,10 @@ pub struct State {
     pub recovered_at: i64,
     #[prost(int64, tag = "19")]
     pub overhead_from: i64,
+    #[prost(message, tag = "20")]
+    pub retention: Option<StoredRetention>,
+    #[prost(message, tag = "21")]
+    pub cluster_retention: Option<StoredRetention>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -54,6 +58,8 @@ pub struct Create {
     pub recoveries: u64,
     #[prost(bool, tag = "5")]
     pub counts_overhead: bool,
+    #[prost(message, tag = "6")]
+    pub cluster_retention: Option<StoredRetention>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -68,6 +74,80 @@ pub struct Quota {
     pub bytes: u64,
     #[prost(bool, tag = "2")]
     pub counts_overhead: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct StoredRetention {
+    #[prost(uint64, tag = "1")]
+    pub age_ms: u64,
+    #[prost(uint32, tag = "2")]
+    pub revisions: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct SetRetention {
+    #[prost(message, tag = "1")]
+    pub retention: Option<StoredRetention>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Retain {
+    #[prost(uint64, tag = "1")]
+    pub now_ms: u64,
+    #[prost(message, tag = "2")]
+    pub cluster_retention: Option<StoredRetention>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Retained {
+    #[prost(message, tag = "1")]
+    pub state: Option<State>,
+    #[prost(uint64, tag = "2")]
+    pub next_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Mark {
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Marks {
+    #[prost(message, repeated, tag = "1")]
+    pub marks: Vec<Mark>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct UsageQuery {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub depth: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub cursor: bytes::Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct PrefixUsage {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub keys: u64,
+    #[prost(uint64, tag = "3")]
+    pub live_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub history_bytes: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct UsagePage {
+    #[prost(message, repeated, tag = "1")]
+    pub prefixes: Vec<PrefixUsage>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub next: bytes::Bytes,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -222,6 +302,8 @@ pub struct BackupPage {
     pub quota_bytes: u64,
     #[prost(bool, tag = "7")]
     pub is_unfinished: bool,
+    #[prost(message, tag = "8")]
+    pub retention: Option<StoredRetention>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -244,6 +326,8 @@ pub struct Import {
     pub next_key: bytes::Bytes,
     #[prost(uint32, tag = "5")]
     pub position: u32,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub prefix: bytes::Bytes,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -254,6 +338,8 @@ pub struct BeginImport {
     pub revision: i64,
     #[prost(uint64, tag = "3")]
     pub last_run: u64,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub prefix: bytes::Bytes,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -355,6 +355,7 @@ fn store_options(seed: u64, profile: Profile, rng: &mut Rng) -> StoreOptions {
         },
         frozen_copy_bytes_max: *Rng::new(seed ^ 0xF802).pick(&[0, 1 << 20]),
         txn_retention_ms: 0,
+        etcd_retention: quorate_proto::Retention::Forever,
         requests_max: if rng.one_in(8) { 2 } else { 1_000 },
         admitted_rows_max,
         forwarded_bytes_max,

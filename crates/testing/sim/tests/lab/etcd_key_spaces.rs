@@ -1,12 +1,14 @@
-//! Scripted tests of the creation, deletion and recovery of etcd's key spaces, and of what becomes of their shards.
+//! Scripted tests of the creation, deletion, automatic compaction and recovery of etcd's key spaces, and of what becomes of their shards.
 //!
 //! `close` ends all faults, and checks liveness and linearizability.
 
 use prost::Message;
 use quorate_model_etcd::messages::etcd::{Empty, PutRequest, TxnRequest, TxnResponse};
-use quorate_model_etcd::messages::inner::{Create, EventsPage, EventsQuery, LeaseCall, LeaseStatus, State};
+use quorate_model_etcd::messages::inner::{
+    Create, EventsPage, EventsQuery, LeaseCall, LeaseStatus, Quota, SetRetention, State,
+};
 use quorate_model_etcd::{Error, Read, Write, decode_answer};
-use quorate_proto::{Answer, CommandError, ForwardBody, KeySpace, Manage};
+use quorate_proto::{Answer, CommandError, ForwardBody, KeySpace, Manage, Retention};
 use quorate_sim::{SECOND, Setup, Violation, World};
 use quorate_store::Target;
 
@@ -18,10 +20,17 @@ scene_tests!(
     a_new_leader_finishes_a_purge,
     no_other_key_space_renews_a_lease,
     a_forced_recovery_repeats_no_revision,
+    a_retention_outlasts_its_leaders_and_wakes_its_shard,
+    no_put_is_refused_for_history_under_a_retention,
 );
 
 fn start(seed: u64) -> Result<World, Violation> {
+    start_with(seed, Retention::Forever)
+}
+
+fn start_with(seed: u64, retention: Retention) -> Result<World, Violation> {
     let mut setup = Setup::new(3).seed(seed).scheduled();
+    setup.plan.store.etcd_retention = retention;
     (setup.plan.store.split_bytes, setup.plan.store.sleep_after_ticks) = (64 << 20, 10);
     if let Some(policy) = &mut setup.plan.store.schedule {
         (policy.load_window_us, policy.merge_after_us) = (2 * SECOND, 10 * SECOND);
@@ -131,6 +140,80 @@ fn no_other_key_space_renews_a_lease(seed: u64) -> Result<(), Violation> {
     }
     let status: LeaseStatus = told(&mut world, Read::Lease(lease()).body(b"a"))?.unwrap();
     assert_eq!(status.ttl, 0, "a lease expires");
+    close(world)
+}
+
+fn put_in(
+    world: &mut World,
+    name: &[u8],
+    value_bytes: usize,
+) -> Result<Result<TxnResponse, Error>, Violation> {
+    let put = PutRequest {
+        key: "k".into(),
+        value: vec![0; value_bytes].into(),
+        ..PutRequest::default()
+    };
+    told(world, Write::Txn(TxnRequest::of(put)).body(name))
+}
+
+fn state_of(world: &mut World, name: &[u8]) -> Result<State, Violation> {
+    told(world, Read::State(Empty {}).body(name)).map(Result::unwrap)
+}
+
+/// No leader lasts as long as the age. The last writes are compacted while the shard would hibernate.
+fn a_retention_outlasts_its_leaders_and_wakes_its_shard(seed: u64) -> Result<(), Violation> {
+    const AGE_US: u64 = 30 * SECOND;
+    const KEEPS: &str = "a retention keeps the history of its age";
+    const COMPACTS: &str = "a retention compacts older history";
+    let mut world = start_with(seed, Retention::Age(AGE_US / 1000))?;
+    create(&mut world, b"a")?.unwrap();
+    create(&mut world, b"kept")?.unwrap();
+    let retention = Some(Retention::Forever.into());
+    told::<State>(
+        &mut world,
+        Write::SetRetention(SetRetention { retention }).body(b"kept"),
+    )?
+    .unwrap();
+    let mut sent_us = Vec::new();
+    for round in 0..40 {
+        sent_us.push(world.now_us());
+        put_in(&mut world, b"a", 1)?.unwrap();
+        put_in(&mut world, b"kept", 1)?.unwrap();
+        if round % 10 == 5 {
+            world.power_loss_everywhere();
+            world.run_for(3 * SECOND)?;
+        }
+        world.run_for(2 * SECOND)?;
+        let compacted = state_of(&mut world, b"a")?.compacted.max(1);
+        let revision_before =
+            |us: u64| 1 + sent_us.partition_point(|sent_us| sent_us + us <= world.now_us()) as i64;
+        assert!(compacted <= revision_before(AGE_US - SECOND), "{KEEPS}");
+        assert!(compacted >= revision_before(AGE_US + 15 * SECOND), "{COMPACTS}");
+    }
+    world.run_for(AGE_US + 10 * SECOND)?;
+    let state = state_of(&mut world, b"a")?;
+    assert!(
+        state.compacted == state.revision && !state.has_garbage(),
+        "{COMPACTS}"
+    );
+    assert_eq!(state_of(&mut world, b"kept")?.compacted, -1, "{KEEPS}");
+    close(world)
+}
+
+fn no_put_is_refused_for_history_under_a_retention(seed: u64) -> Result<(), Violation> {
+    let mut world = start_with(seed, Retention::Age(3_600_000))?;
+    create(&mut world, b"a")?.unwrap();
+    let quota = Quota {
+        bytes: 10_000,
+        ..Quota::default()
+    };
+    told::<State>(&mut world, Write::SetQuota(quota).body(b"a"))?.unwrap();
+    for _ in 0..100 {
+        assert!(
+            put_in(&mut world, b"a", 1_000)?.is_ok(),
+            "history gives way under a retention"
+        );
+    }
     close(world)
 }
 

@@ -6,6 +6,7 @@
 
 use quorate_acl::{Change, Existing, Login, Restored};
 use quorate_api::arguments;
+use quorate_api::etcd::TOO_EARLY;
 use quorate_model_redis::request::{Internal, Work};
 use quorate_proto::{BackupQuery, BackupStep, CopyReport, ForwardBody, Op, Query, Unsplittable};
 use quorate_request::SLOTS;
@@ -164,6 +165,9 @@ pub(crate) fn users(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     };
     // The audit log gets a line for each user instead of the command, which contains password hashes.
     match Restored::read(args.get(3), table, cluster, existing) {
+        Ok(restored) if restored.cluster_version() > ctx.node.cluster_version => {
+            return ctx.reply_error(format!("ERR the users have etcd's roles; {TOO_EARLY}").as_bytes());
+        }
         Ok(restored) => {
             let names = restored
                 .names()

@@ -5,9 +5,12 @@
 //!
 //! Their calls and answers are passed as bulk strings in the binary encoding that nodes use among themselves.
 
+use quorate_api::etcd::TOO_EARLY;
 use quorate_model_etcd::{Name, Read, Write, id_of};
 use quorate_proto::ordered::{Limit, OrderedRead, OrderedWrite};
-use quorate_proto::{BackupStep, ControlCommand, ControlQuery, ForwardBody, Op, Query, SafePointCommand};
+use quorate_proto::{
+    BackupStep, ControlCommand, ControlQuery, Feature, ForwardBody, Op, Query, SafePointCommand,
+};
 use quorate_request::{Address, KeySpace};
 
 use super::listings;
@@ -125,7 +128,7 @@ fn etcd_view(ctx: &mut CommandContext<'_>, args: &Args) -> Result<ForwardBody, F
         (b"read", 8) => {
             let kind = u8::try_from(number(args, 6)?).map_err(|_| BACKUP_USAGE)?;
             return match Read::decode_parts(kind, args.bytes(7)) {
-                Some(read @ (Read::State(_) | Read::Range(_) | Read::Leases(_))) => {
+                Some(read @ (Read::State(_) | Read::Range(_) | Read::Leases(_) | Read::Usage(_))) => {
                     Ok(read.body_with_id(args.get(4), id_of(kind, args.get(7))))
                 }
                 _ => Err(BACKUP_USAGE),
@@ -147,7 +150,15 @@ fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         return Ok(());
     }
     let write = match write {
-        Some(write @ Write::Load(_)) => write,
+        Some(write) if write.cluster_version() > ctx.node.cluster_version => {
+            return ctx.reply_error(format!("ERR {TOO_EARLY}").as_bytes());
+        }
+        Some(Write::Load(mut page)) => {
+            // Older replicas would not store it. The key space then keeps all its history.
+            page.retention
+                .take_if(|_| ctx.node.cluster_version < Feature::EtcdAdministration.since());
+            Write::Load(page)
+        }
         Some(Write::Import(step)) if step.begin.is_none() && !step.ends => Write::Import(step),
         Some(
             write @ (Write::Create(_)

@@ -2,7 +2,7 @@
 //! also speaks etcd's protocol, and a *key space* is a named, separate set of etcd keys with a quota of its
 //! own.
 
-use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT};
+use quorate_api::etcd::{Admin, QUOTA_BYTES_DEFAULT, TOO_EARLY, parse_retention};
 use quorate_model_etcd::Name;
 use quorate_proto::{ClientsQuery, Subject};
 use quorate_store::Target;
@@ -14,7 +14,8 @@ use crate::failure::{Failure, Handled};
 use crate::wire::Args;
 
 const USAGE: Failure = Failure::Fixed(
-    "ERR usage: QUORATE ETCD CREATE <name> [<quota>], QUOTA <name> <bytes>, DELETE <name>, SHOW <name> or WATCHES",
+    "ERR usage: QUORATE ETCD CREATE <name> [<quota>], QUOTA <name> <bytes>, RETENTION <name> <retention>, COMPACT <name> <revision>, \
+     DELETE <name>, SHOW <name> or WATCHES",
 );
 
 pub(super) fn etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
@@ -29,10 +30,18 @@ pub(super) fn etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         4 if args.is(2, "create") => Admin::Create(QUOTA_BYTES_DEFAULT),
         5 if args.is(2, "create") => Admin::Create(bytes()?),
         5 if args.is(2, "quota") => Admin::SetQuota(bytes()?),
+        5 if args.is(2, "retention") => match parse_retention(&String::from_utf8_lossy(args.get(4))) {
+            Ok(retention) => Admin::SetRetention(retention),
+            Err(forms) => return ctx.reply_error(format!("ERR {forms}").as_bytes()),
+        },
+        5 if args.is(2, "compact") => Admin::Compact(integer(args.get(4))?),
         4 if args.is(2, "delete") => Admin::Delete,
         _ => return Err(USAGE),
     };
     let name = Name::parse(args.get(3)).map_err(|_| Failure::Fixed("ERR invalid name of a key space"))?;
+    if admin.cluster_version() > ctx.node.cluster_version {
+        return ctx.reply_error(format!("ERR {TOO_EARLY}").as_bytes());
+    }
     // The users that are bound to the key space are disabled first. The command then runs again, and finds
     // none.
     if admin == Admin::Delete

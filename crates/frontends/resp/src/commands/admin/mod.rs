@@ -59,7 +59,7 @@ pub const SUBCOMMANDS: &[(&str, &str)] = &[
         "Show how far this node has applied a shard's log, and a digest of the content.",
     ),
     (
-        "ETCD CREATE|QUOTA|DELETE|SHOW|WATCHES [name] [bytes]",
+        "ETCD CREATE|QUOTA|RETENTION|COMPACT|DELETE|SHOW|WATCHES [name] [value]",
         "Manage the key spaces of etcd's clients.",
     ),
     (

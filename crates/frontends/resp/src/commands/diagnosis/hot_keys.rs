@@ -33,9 +33,27 @@ type Samples = (u64, Option<Box<HotKey>>);
 
 impl HotKeys {
     pub(super) fn add(&mut self, database: u8, key: &[u8], wall_ms: u64) {
-        if key.len() > KEY_BYTES_MAX {
-            return;
+        if key.len() <= KEY_BYTES_MAX {
+            let slot = || {
+                if database == 0 {
+                    slot_of(key)
+                } else {
+                    DATABASES_SLOT
+                }
+            };
+            self.count(database, key, wall_ms, || (slot(), redaction::key(key)));
         }
+    }
+
+    pub(super) fn add_of_etcd(&mut self, key_space: &str, key: &[u8], wall_ms: u64) {
+        let whole = [key_space.as_bytes(), b" ", key].concat();
+        self.count(HotKey::OF_ETCD, &whole, wall_ms, || {
+            (0, format!("{key_space} {}", redaction::key(key)))
+        });
+    }
+
+    /// `describe` gives the key's slot and its text.
+    fn count(&mut self, database: u8, key: &[u8], wall_ms: u64, describe: impl FnOnce() -> (u16, String)) {
         let number = wall_ms / PERIOD_MS;
         let period = &mut self.0[number as usize % PERIODS];
         if std::mem::replace(&mut period.number, number) != number {
@@ -45,16 +63,12 @@ impl HotKeys {
         let (samples, described) = period.keys.entry((database, digest)).or_default();
         *samples += 1;
         if *samples > 1 && described.is_none() {
-            let slot = if database == 0 {
-                slot_of(key)
-            } else {
-                DATABASES_SLOT
-            };
+            let (slot, text) = describe();
             *described = Some(Box::new(HotKey {
                 database,
                 digest,
                 slot,
-                text: redaction::key(key).into(),
+                text: text.into(),
                 samples: 0,
             }));
         }

@@ -53,6 +53,11 @@ impl Diagnosis {
         self.hot_keys.lock().hottest(wall_ms)
     }
 
+    /// Counts the key of a sampled call of etcd's clients.
+    pub fn sample_etcd_key(&self, key_space: &str, key: &[u8], wall_ms: u64) {
+        self.hot_keys.lock().add_of_etcd(key_space, key, wall_ms);
+    }
+
     /// The commands that were sampled since the last call, for the store's heartbeat.
     #[must_use]
     pub fn take_traffic(&self) -> Traffic {

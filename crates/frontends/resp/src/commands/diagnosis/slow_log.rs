@@ -129,19 +129,19 @@ impl Diagnosis {
         self.keep_slow(command, words);
     }
 
-    /// Logs a slow gRPC call, with its first key and the client name `grpc`.
+    /// Logs a slow gRPC call, with the client name `grpc`, its first key, and for etcd's calls the name of their key space.
     #[cold]
     pub fn log_slow_call(
         &self,
-        method: &str,
+        (method, key_space): (&str, Option<&str>),
         key: Option<&[u8]>,
         client: String,
         took_us: u64,
         wall_ms: u64,
     ) {
-        let outline = key.map_or(method.to_owned(), |key| {
-            format!("{method} {}", redaction::key(key))
-        });
+        let shown = key.map(redaction::key);
+        let outline =
+            Vec::from_iter([Some(method), key_space, shown.as_deref()].into_iter().flatten()).join(" ");
         let command = SlowCommand {
             id: 0,
             wall_ms,
@@ -150,7 +150,9 @@ impl Diagnosis {
             name: Bytes::from_static(b"grpc"),
             outline: outline.into(),
         };
-        let words = [Some(method.as_bytes()), key].into_iter().flatten();
+        let words = [Some(method.as_bytes()), key_space.map(str::as_bytes), key]
+            .into_iter()
+            .flatten();
         self.keep_slow(
             command,
             words.map(|word| redaction::cut(word, WORD_BYTES_MAX)).collect(),

@@ -132,7 +132,7 @@ fn setuser(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         .as_ref()
         .is_ok_and(|rules| rules.cluster_version() > ctx.node.cluster_version)
     {
-        return ctx.reply_error(b"ERR a rule names a command that works only once all nodes run this release and the upgrade is finished");
+        return ctx.reply_error(b"ERR a rule names a command or a role that works only once all nodes run this release and the upgrade is finished");
     }
     change(ctx, rules.map(Change::Set), Success::Ok)
 }

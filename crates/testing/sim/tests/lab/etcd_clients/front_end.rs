@@ -15,7 +15,7 @@ use quorate_model_etcd::Name;
 use quorate_proto::KeySpace;
 use quorate_sim::World;
 use quorate_store::{ReadFrom, RequestId};
-use quorate_tikv::{Ending, Memory, Pending};
+use quorate_tikv::{Memory, Pending};
 use tokio::io::DuplexStream;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -79,7 +79,11 @@ impl Node for SimNode {
         Vec::new()
     }
 
-    fn count(&self, _: &'static str, _: Ending, _: Duration) {}
+    fn count(&self, _: &quorate_etcd::Ended<'_>) {}
+
+    fn metrics(&self, _: Option<(&Name, &quorate_model_etcd::messages::inner::State)>) -> String {
+        String::new()
+    }
 
     fn closing(&self) -> Pending<'_, ()> {
         let mut is_closing = self.exchange.is_closing.subscribe();

@@ -1,18 +1,23 @@
-//! The size and the progress of each search index, for the metrics and the status page.
+//! The size and the progress of each search index, and the state of each of etcd's key spaces, for the metrics, the verdict
+//! on health and the status page.
 //!
 //! A node counts the shards that it leads, so the figures of all nodes add up to the cluster's. Each worker (one of the node's
 //! event loops) hands a snapshot of the engine to one thread, which reads the sums that the shards keep. That wakes no shard, and
-//! a scrape finds the last result. Without indexes the thread reads one row, and only after something was written.
+//! a scrape finds the last result. Without indexes and key spaces the thread reads one row, and only after something was written.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use quorate_model_etcd::Name;
+use quorate_model_etcd::messages::inner::State;
 use quorate_model_redis::Space;
+use quorate_proto::KeySpace;
 use quorate_raft::Role;
+use quorate_request::Span;
 use quorate_storage::engine::{BatchSeq, EngineError, Snapshot};
+use quorate_store::plugin::ShardData;
 use quorate_store::{ReplicaStatus, Store};
 use serde::{Deserialize, Serialize};
 
@@ -61,25 +66,41 @@ impl IndexFigures {
     }
 }
 
-/// Where the rows of the shards are that a worker leads, and their slots.
-type Led = Vec<(Space, Range<u16>)>;
+/// Where the rows of the shards are that a worker leads, and their spans.
+type Led = Vec<(Space, Span)>;
+
+/// What the shards of one worker hold.
+#[derive(Debug, Default)]
+pub(crate) struct Figures {
+    pub(crate) indexes: Indexes,
+    pub(crate) key_spaces: BTreeMap<Name, State>,
+}
 
 /// The node's figures, and the thread that reads them.
 #[derive(Debug, Default)]
-pub(crate) struct IndexReader {
-    by_worker: Arc<Mutex<BTreeMap<usize, Indexes>>>,
+pub(crate) struct FigureReader {
+    by_worker: Arc<Mutex<BTreeMap<usize, Figures>>>,
     /// `None` if the thread could not be started.
     thread: OnceLock<Option<SyncSender<(usize, Snapshot, Led)>>>,
 }
 
-impl IndexReader {
-    /// The figures of the shards that this node leads.
-    pub(crate) fn figures(&self) -> Indexes {
-        sum(self.by_worker.lock().values())
+impl FigureReader {
+    /// The indexes in the shards that this node leads.
+    pub(crate) fn indexes(&self) -> Indexes {
+        sum(self.by_worker.lock().values().map(|figures| &figures.indexes))
+    }
+
+    /// The key spaces that this node leads.
+    pub(crate) fn key_spaces(&self) -> BTreeMap<Name, State> {
+        let by_worker = self.by_worker.lock();
+        by_worker
+            .values()
+            .flat_map(|figures| figures.key_spaces.clone())
+            .collect()
     }
 
     #[cfg(test)]
-    pub(crate) fn set(&self, figures: Indexes) {
+    pub(crate) fn set(&self, figures: Figures) {
         self.by_worker.lock().insert(0, figures);
     }
 
@@ -96,20 +117,35 @@ impl IndexReader {
             for (worker, snapshot, shards) in receiver {
                 match read(&snapshot, &shards) {
                     Ok(figures) => drop(by_worker.lock().insert(worker, figures)),
-                    Err(error) => tracing::warn!(%error, "cannot read the sizes of the search indexes"),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot read the sizes of search indexes and key spaces")
+                    }
                 }
             }
         };
         let thread = std::thread::Builder::new()
-            .name("index-figures".into())
+            .name("shard-figures".into())
             .spawn(run);
         thread.ok().map(|_| sender)
     }
 }
 
-fn read(snapshot: &Snapshot, shards: &Led) -> Result<Indexes, EngineError> {
+fn read(snapshot: &Snapshot, shards: &Led) -> Result<Figures, EngineError> {
+    let mut key_spaces = BTreeMap::new();
+    for (space, span) in shards.iter().filter(|(_, span)| !span.has_hash_slots()) {
+        let state = quorate_etcd_shard::stored_state(&**snapshot, ShardData { space: *space, span })?;
+        key_spaces.extend(Name::at(span.start_key()).zip(state));
+    }
+    Ok(Figures {
+        indexes: read_indexes(snapshot, shards)?,
+        key_spaces,
+    })
+}
+
+fn read_indexes(snapshot: &Snapshot, shards: &Led) -> Result<Indexes, EngineError> {
     let mut all = Indexes::new();
-    for (space, slots) in shards {
+    for (space, span) in shards.iter().filter(|(_, span)| span.has_hash_slots()) {
+        let slots = &span.slots();
         for index in quorate_model_search::statuses(&**snapshot, *space, slots)? {
             let name = &index.name[..index.name.len().min(NAME_BYTES_MAX)];
             all.entry(name.escape_ascii().to_string())
@@ -132,16 +168,16 @@ fn read(snapshot: &Snapshot, shards: &Led) -> Result<Indexes, EngineError> {
 
 /// Decides when a worker's shards are read again.
 #[derive(Default)]
-pub(crate) struct IndexWatch {
+pub(crate) struct FigureWatch {
     next_us: u64,
     /// The engine's last write, and the shards, at the last reading.
     read: Option<(BatchSeq, Led)>,
 }
 
-impl IndexWatch {
+impl FigureWatch {
     pub(crate) fn poll(
         &mut self,
-        reader: &IndexReader,
+        reader: &FigureReader,
         store: &Store,
         replicas: &[ReplicaStatus],
         now_us: u64,
@@ -151,11 +187,12 @@ impl IndexWatch {
         }
         let led = replicas
             .iter()
-            .filter(|row| row.role == Role::Leader && row.span.has_hash_slots());
+            .filter(|row| row.role == Role::Leader)
+            .filter(|row| row.span.has_hash_slots() || row.span.key_space() == Some(KeySpace::Etcd));
         let led = led.filter_map(|row| store.descriptor(row.shard));
         let now = (
             store.engine().last_batch(),
-            Led::from_iter(led.map(|of| (of.space, of.span.slots()))),
+            Led::from_iter(led.map(|of| (of.space, of.span.clone()))),
         );
         if self.read.as_ref() == Some(&now)
             || reader.submit(store.worker().number, store.engine().snapshot(), now.1.clone())

@@ -161,9 +161,7 @@ pub struct Contents {
 
 impl Contents {
     /// The length of the whole snapshot, with its checksum.
-    ///
-    /// Where `Read` is in scope, write `Contents::bytes(&contents)`, because a method call finds `Read::bytes`.
-    pub fn bytes(&self) -> u64 {
+    pub fn length(&self) -> u64 {
         self.database_bytes + CHECKSUM_BYTES
     }
 }

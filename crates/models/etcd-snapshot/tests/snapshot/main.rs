@@ -8,7 +8,7 @@ mod round_trips;
 
 use std::io::Read;
 
-use quorate_etcd_snapshot::{Contents, Error, Snapshot, Writer};
+use quorate_etcd_snapshot::{Error, Snapshot, Writer};
 use quorate_model_etcd::messages::etcd::KeyValue;
 
 /// The size of pages in our files, and in most of the recorded ones.
@@ -42,7 +42,7 @@ fn write(pairs: &[KeyValue], leases: &[(i64, i64)], revision: i64) -> Vec<u8> {
     );
     let mut file = Vec::new();
     contents.read_to_end(&mut file).unwrap();
-    assert_eq!(Contents::bytes(&contents), file.len() as u64);
+    assert_eq!(contents.length(), file.len() as u64);
     file
 }
 

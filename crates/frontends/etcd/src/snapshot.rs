@@ -1,0 +1,162 @@
+//! `etcdctl snapshot save`: sends the client's key space as a file in etcd's own format.
+//!
+//! The keys and leases come from a *view*, which the shard's leader keeps at one revision as it does for a backup. So neither
+//! writes nor compactions disturb the reading. etcd's file is ordered by revision, not by key. It is therefore built in
+//! temporary files first, and sent when it is whole.
+
+use std::io::{self, Read as _};
+
+use prost::Message;
+use quorate_api::Done;
+use quorate_api::etcd::Call;
+use quorate_etcd_snapshot::{CHECKSUM_BYTES, Contents, Writer};
+use quorate_model_etcd::messages::etcd::{Empty, SnapshotResponse};
+use quorate_model_etcd::messages::inner::{BackupPage, State};
+use quorate_model_etcd::{Error, Read};
+use quorate_proto::ordered::OrderedPiece;
+use quorate_proto::{Answer, BackupStep, Token};
+use quorate_tikv::transport::blocking;
+use tonic::Status;
+
+use crate::errors::refusal;
+use crate::exchange::{Requests, Responses};
+use crate::session::Session;
+
+/// How often the reading begins, if its view is lost with a change of leader.
+const ATTEMPTS: usize = 3;
+const CHUNK_BYTES: u64 = 256 << 10;
+/// Sorting the keys and writing the file take up to so many times their size, besides what is on disk already.
+const DISK_FACTOR: u64 = 3;
+
+fn disk_failure(error: io::Error) -> Status {
+    Status::resource_exhausted(format!("quorate: the snapshot cannot be written: {error}"))
+}
+
+pub(crate) async fn serve(
+    session: &Session,
+    mut requests: Requests,
+    mut responses: Responses<'_>,
+) -> Result<(), Status> {
+    let _: Empty = requests.only().await?;
+    // A client without the permission must not wait for a turn, nor keep others from theirs.
+    session
+        .call(Call::MayRead(vec![(vec![0].into(), vec![0].into())]))
+        .await?;
+    let prepare = async {
+        let turn = session.tenant.snapshots.acquire().await;
+        let _building = session.server.snapshots.acquire().await;
+        build(session).await.map(|built| (turn, built))
+    };
+    let (_turn, (revision, mut contents)) = tokio::select! {
+        prepared = prepare => prepared?,
+        status = responses.cancelled() => return Err(status),
+        status = session.stopping() => return Err(status),
+    };
+    let mut left = contents.length();
+    while left > 0 {
+        // The file ends with its SHA-256, which etcd sends in a response of its own.
+        let length = match left.saturating_sub(CHECKSUM_BYTES) {
+            0 => left,
+            before_checksum => before_checksum.min(CHUNK_BYTES),
+        };
+        let mut blob = vec![0; length as usize];
+        let read = blocking(move || contents.read_exact(&mut blob).map(|()| (contents, blob)));
+        (contents, blob) = read.await.map_err(disk_failure)?;
+        left -= length;
+        let response = SnapshotResponse {
+            header: session.header(revision),
+            remaining_bytes: left.saturating_sub(CHECKSUM_BYTES),
+            blob: blob.into(),
+            // The file names no storage version, so that all releases of etcd open it.
+            version: String::new(),
+        };
+        responses.send(session, response).await?;
+    }
+    Ok(())
+}
+
+/// The file, and its revision.
+async fn build(session: &Session) -> Result<(i64, Contents), Status> {
+    for _ in 0..ATTEMPTS {
+        let view = View::open(session).await?;
+        // A view goes by the name alone, so it could be that of a later key space. This read is refused then.
+        session.read_linearizable::<State>(Read::State(Empty {})).await?;
+        if let Some((revision, writer)) = view.read().await? {
+            let contents = blocking(move || writer.finish(revision)).await;
+            return Ok((revision, contents.map_err(disk_failure)?));
+        }
+    }
+    Err(Status::unavailable("etcdserver: leader changed"))
+}
+
+/// An open view. It is closed when this is dropped, also by a cancelled call, because a shard has only a few.
+struct View {
+    session: Session,
+    number: i64,
+}
+
+impl View {
+    async fn open(session: &Session) -> Result<Self, Status> {
+        let number = match session.call_majority(Call::View(BackupStep::Open)).await? {
+            Done::Answer(Answer::Reply(reply)) => reply.tokens().nth(1),
+            _ => None,
+        };
+        let Some(Token::Int(number)) = number else {
+            return Err(refusal(Error::Malformed));
+        };
+        let session = session.clone();
+        Ok(Self { session, number })
+    }
+
+    /// The revision, and a writer that has all leases and keys. `None` if the view is lost.
+    async fn read(self) -> Result<Option<(i64, Writer)>, Status> {
+        let (session, view) = (&self.session, self.number);
+        let directory = session.budget.temporary_directory(0).map_err(disk_failure)?;
+        let (mut writer, mut revision, mut bytes) = (Writer::new(directory), 0, 0);
+        for page in 0.. {
+            let page = match session
+                .call_majority(Call::View(BackupStep::Page { view, page }))
+                .await?
+            {
+                Done::Answer(Answer::Bulk(piece)) => decode_page(&piece).map_err(refusal)?,
+                Done::Answer(Answer::Ok) => break,
+                _ => return Ok(None),
+            };
+            (revision, bytes) = (page.revision, bytes + page.encoded_len() as u64);
+            let budget = session.budget.clone();
+            let add = move || {
+                budget.temporary_directory(DISK_FACTOR * bytes)?;
+                page.leases
+                    .iter()
+                    .try_for_each(|lease| writer.add_lease(lease.id, lease.ttl))?;
+                page.kvs.iter().try_for_each(|pair| writer.add_pair(pair))?;
+                Ok(writer)
+            };
+            writer = blocking(add).await.map_err(disk_failure)?;
+        }
+        Ok(Some((revision, writer)))
+    }
+}
+
+impl Drop for View {
+    fn drop(&mut self) {
+        let (node, close) = (self.session.as_node(), BackupStep::Close { view: self.number });
+        // Without a runtime the node is stopping. If the call fails, the view ends after a timeout.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(async move { node.call(Call::View(close)).await });
+        }
+    }
+}
+
+fn decode_page(piece: &bytes::Bytes) -> Result<BackupPage, Error> {
+    let Ok(OrderedPiece::EtcdPage(page)) = OrderedPiece::decode(piece) else {
+        return Err(Error::Malformed);
+    };
+    match BackupPage::decode(page).map_err(|_| Error::Malformed)? {
+        BackupPage { revision: 0, .. } => Err(Error::UnknownKeySpace),
+        BackupPage {
+            is_unfinished: true, ..
+        } => Err(Error::Restoring),
+        page => Ok(page),
+    }
+}

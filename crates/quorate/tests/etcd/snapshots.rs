@@ -1,0 +1,108 @@
+//! etcd's snapshot files, out of a key space and into one. `scripts/etcd/check` has etcd's own tools on the other side.
+
+use data_encoding::BASE64;
+use serde_json::json;
+
+use super::{Etcd, bound, expect, number, revision, start};
+
+/// What `etcdctl snapshot save` would store.
+fn save(client: &Etcd) -> Vec<u8> {
+    let (mut responses, mut file) = (client.open("maintenance/snapshot", &json!({})), Vec::new());
+    while file.len() % 512 == 0 {
+        let response = responses.next();
+        let blob = response["blob"].as_str().unwrap_or_else(|| panic!("{response}"));
+        file.extend(BASE64.decode(blob.as_bytes()).unwrap());
+    }
+    file
+}
+
+#[test]
+fn a_snapshot_has_the_callers_key_space_and_its_import_cancels_old_watches() {
+    let (cluster, [port]) = start::<1>();
+    expect(&cluster, "ctl etcd create alpha", 0, "");
+    expect(
+        &cluster,
+        "ctl etcd create copy --quota 1MiB --retention 1h",
+        0,
+        "",
+    );
+    let [alpha, copy] = ["alpha", "copy"].map(|name| bound(&cluster, &port, name));
+    port.put("/secret", "of another tenant", 0);
+    alpha.call("lease/grant", json!({ "ID": 7, "TTL": 600 }));
+    for nth in 0..30 {
+        let value = "v".repeat(if nth < 25 { nth } else { 1_000_000 });
+        alpha.put(
+            &format!("/{}/{}", nth % 2, nth % 20),
+            &value,
+            7 * (nth as i64 % 2),
+        );
+    }
+    let (file, saved) = (save(&alpha), alpha.all());
+    assert!(!file.windows(7).any(|bytes| bytes == b"/secret"));
+    std::fs::write(cluster.dir.path().join("alpha.db"), &file).unwrap();
+    let seen = revision(&alpha.put("/later", "", 0));
+
+    expect(
+        &cluster,
+        "import alpha.db --dry-run",
+        0,
+        "would import 20 keys with 1 leases at revision 31",
+    );
+    expect(
+        &cluster,
+        "import alpha.db --etcd-key-space copy",
+        1,
+        "the quota is 1048576",
+    );
+    expect(&cluster, "import alpha.db --etcd-key-space alpha", 1, "is in use");
+    assert_eq!(revision(&copy.all()), 1);
+    expect(&cluster, "ctl etcd quota copy 1GiB", 0, "");
+    expect(
+        &cluster,
+        "import alpha.db --etcd-key-space copy --etcd-prefix /0/",
+        0,
+        "imported 10 keys and 0 leases",
+    );
+    expect(&cluster, "ctl etcd list", 0, "1h");
+
+    expect(
+        &cluster,
+        "import alpha.db --etcd-key-space alpha --existing replace",
+        0,
+        "imported 20 keys and 1 leases",
+    );
+    let restored = alpha.all();
+    assert_eq!(restored["kvs"], saved["kvs"]);
+    assert!((seen + 1..100_000_000_000_000).contains(&revision(&restored)));
+    assert_eq!(
+        number(&alpha.watch("", seen + 1).next()["compact_revision"]),
+        revision(&restored)
+    );
+    alpha.call("lease/revoke", json!({ "ID": 7 }));
+    assert_eq!(alpha.all()["count"], "10");
+}
+
+#[test]
+fn a_file_that_is_cut_damaged_or_foreign_changes_nothing() {
+    let (cluster, [etcd]) = start::<1>();
+    etcd.put("/a", &"v".repeat(50_000), 0);
+    let (file, before) = (save(&etcd), etcd.all());
+    let mut damaged = file.clone();
+    damaged[file.len() / 2] ^= 1;
+    for (contents, cause) in [
+        (&file[..file.len() / 2], "cut"),
+        (&damaged[..], "checksum"),
+        (&b"\x1f\x8b\x08 and so on"[..], "gzip"),
+        (&b"SET a b\n"[..], "a text file"),
+        (&[][..], "an empty file"),
+    ] {
+        std::fs::write(cluster.dir.path().join("bad.db"), contents).unwrap();
+        expect(
+            &cluster,
+            "import bad.db --etcd-key-space default --existing replace",
+            1,
+            cause,
+        );
+    }
+    assert_eq!(etcd.all(), before);
+}
