@@ -41,9 +41,13 @@ groups:
             Look for pods that are pending or were deleted, and at Prometheus's service discovery. If one of several
             clusters was removed on purpose, this ends after a day.
 
+      # An etcd call that has waited in vain for a leader counts only among its key space's errors. A full key space is
+      # one tenant's trouble, and has its own alert.
       - alert: QuorateCommandsFailing
         expr: >-
           sum by (job) (rate(quorate_client_outcomes_not_applied_total[5m]) + rate(quorate_client_outcomes_unknown_total[5m]))
+          / sum by (job) (rate(quorate_client_commands_total[5m])) > 0.01
+          or sum by (job) (rate(quorate_etcd_errors_total[5m]) unless on (job, key_space) quorate_etcd_size_bytes >= quorate_etcd_quota_bytes)
           / sum by (job) (rate(quorate_client_commands_total[5m])) > 0.01
         for: 5m
         labels:
