@@ -164,8 +164,9 @@ function drawMap(cluster) {
     return el("svg", { viewBox: `0 0 ${shards.length - 1 + width} 1`, preserveAspectRatio: "none", "aria-hidden": true }, drawn);
   };
   const holders = grouped(cluster).flatMap(([, members]) => members).filter((node) => node.holds.length);
+  const ends = cluster.isOnlyEtcd ? ["Redis’s slots, unused", "etcd’s key spaces"] : ["slot 0", shards.some((shard) => shard.space) ? "16383, then the other shards" : "16383"];
   fill($("map"), holders.map((node) => [el("span", null, `Node ${node.id}`), strip(node)]),
-    el("div.axis", null, el("span", null, "slot 0"), el("span", null, shards.some((shard) => shard.space) ? "16383, then the other shards" : "16383")));
+    el("div.axis", null, ends.map((end) => el("span", null, end))));
 }
 
 function drawShards({ nodes, shards: withKeys, coordinators, uses }, shown) {
@@ -219,8 +220,8 @@ const ORDERS = {
   name: () => 0,
 };
 
-function useOfQuota({ share, "quota-bytes": quota }) {
-  if (share == null) return el("span.quiet", null, quota ? bytes(quota) : "none");
+function useOfQuota({ share, bytes: size, "quota-bytes": quota }) {
+  if (share == null) return el("span.quiet", null, quota || size == null ? bytes(quota) : "none");
   const level = share >= 1 ? "bad" : share >= 0.8 ? "warn" : "";
   return [
     el(`progress.wide.${level}`, { value: Math.min(1, share).toFixed(2), "aria-hidden": true }),
@@ -233,7 +234,7 @@ function drawKeySpaces({ keySpaces }, shown) {
   for (const part of document.querySelectorAll(".etcd")) part.hidden = !keySpaces.length;
   const hasFilter = keySpaces.length > KEY_SPACES_SHOWN;
   const [wanted, order] = hasFilter ? [$("etcd-name").value.trim().toLowerCase(), $("etcd-order").value] : ["", "load"];
-  const trouble = (row) => (order === "name" ? 0 : row.level === "bad" ? 4 : row.share >= 1 ? 3 : row.failures ? 2 : row.level === "warn" ? 1 : 0);
+  const trouble = (row) => (order === "name" ? 0 : row.share >= 1 ? 3 : row.level === "bad" ? 4 : row.failures ? 2 : row.level === "warn" ? 1 : 0);
   const rows = keySpaces.filter((row) => row.name.toLowerCase().includes(wanted)).sort((a, b) => trouble(b) - trouble(a) || ORDERS[order](a, b));
   const states = [...Map.groupBy(keySpaces, (row) => row.state)].sort(([, a], [, b]) => b.length - a.length).map(([state, alike]) => `${count(alike.length)} ${state}`);
   fill($("etcd-summary"), hasFilter && states.join(", "));

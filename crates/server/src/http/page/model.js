@@ -7,8 +7,6 @@ const ANCHORS = {
   upgrade: "upgrade", zone: "zone", "archive-late": "archive", "archive-incomplete": "archive", backup: "archive", "safe-point": "hold",
   saturated: "saturated", quota: "quota", "key-space": "key-space",
 };
-/** Each of many tenants may have a finding. They must not push the rest of the page out of sight. */
-const FINDINGS_SHOWN = { quota: 3, "key-space": 3 };
 const RATES_OVER_MS = 20_000;
 
 /** Adds the key spaces' totals of calls and errors to `earlier`, which has the recent samples by name. A total is a sum over the nodes
@@ -83,13 +81,7 @@ function arrange(here, health, told, registry, calls) {
 function verdictOf(health, { nodes, shards }) {
   const [up, led] = [health["stores-up"], shards.filter((shard) => shard.isLed).length];
   const summary = `${up} of ${some(nodes.length, "node")} ${up === 1 ? "is" : "are"} up, and ${count(led)} of ${some(shards.length, "shard")} ${led === 1 ? "has" : "have"} a leader.`;
-  const byKind = Map.groupBy(health.findings, ({ kind }) => kind);
-  const found = health.findings.flatMap((finding) => {
-    const { level, kind, text } = finding;
-    const [alike, limit] = [byKind.get(kind), FINDINGS_SHOWN[kind]];
-    if (alike.length > limit + 1 && alike.indexOf(finding) >= limit) {
-      return finding === alike[limit] ? { level: COLOURS[level], fact: `And ${count(alike.length - limit)} more of this kind`, advice: "The table of key spaces lists them first." } : [];
-    }
+  const found = health.findings.map(({ level, kind, text }) => {
     const [fact, ...advice] = text.split("; ");
     return { level: COLOURS[level], fact: capital(fact), advice: advice.length ? sentence(advice.join("; ")) : "", about: ANCHORS[kind] };
   });
