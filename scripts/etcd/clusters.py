@@ -2,6 +2,7 @@
 
 import json
 import os
+import pathlib
 import random
 import signal
 import socket
@@ -14,7 +15,7 @@ from typing import Any, Self
 
 from nodes import Nodes, free_base, until
 
-API_OFFSET, PEER_OFFSET, HTTP_OFFSET = 10, 100, 200
+API_OFFSET, PEER_OFFSET = 10, 100
 GROUP_BASE = 7000
 REQUEST_LIMIT_MIN = 1024
 PASSWORD = "sesame"
@@ -82,9 +83,6 @@ class Cluster(Nodes):
 
     def set_quota(self, size: int) -> None:
         self.run("ctl", "etcd", "quota", "default", str(size))
-
-    def metrics_url(self, number: int) -> str:
-        return f"http://127.0.0.1:{self.port(number) + HTTP_OFFSET}"
 
     def command(self, *words: str) -> list[str]:
         return [self.binary, *words, "--endpoints", self.endpoints()]
@@ -210,9 +208,6 @@ class Etcd(Cluster):
             self.launch(number)
         self.wait_serving()
 
-    def metrics_url(self, number: int) -> str:
-        return f"http://{self.address(number)}"
-
     def add_users(self) -> None:
         url = f"http://{self.address(1)}/v3/auth"
         for name, access in {"root": "", "writer": "READWRITE", "reader": "READ"}.items():
@@ -223,12 +218,23 @@ class Etcd(Cluster):
                 post(f"{url}/role/grant", {"name": name, "perm": {"permType": access, "key": "YQ==", "range_end": "Yg=="}})
         post(f"{url}/enable", {})
 
+    def peer_url(self, number: int) -> str:
+        return f"http://127.0.0.1:{self.port(number) + PEER_OFFSET}"
+
+    def member_flags(self, number: int) -> list[str]:
+        words = [f"--name={number}", f"--data-dir={self.directory}/{number}", f"--initial-advertise-peer-urls={self.peer_url(number)}"]
+        return [*words, "--initial-cluster=" + ",".join(f"{one}={self.peer_url(one)}" for one in self.numbers)]
+
+    def restore(self, etcdutl: str, snapshot: pathlib.Path) -> None:
+        """Makes the members' data from a snapshot file, before they start."""
+        for number in self.numbers:
+            words = [etcdutl, "snapshot", "restore", str(snapshot), *self.member_flags(number)]
+            if (result := subprocess.run(words, capture_output=True, text=True, check=False)).returncode:
+                raise SystemExit(f"etcdutl cannot restore {snapshot.name}: {result.stderr}")
+
     def launch(self, number: int) -> None:
-        peers = {one: f"http://127.0.0.1:{self.port(one) + PEER_OFFSET}" for one in self.numbers}
-        words = [*self.launcher(number), self.binary, f"--name={number}", f"--data-dir={self.directory}/{number}", "--log-level=warn"]
+        words = [*self.launcher(number), self.binary, *self.member_flags(number), f"--listen-peer-urls={self.peer_url(number)}", "--log-level=warn"]
         words += [f"--{flag}-client-urls=http://{self.address(number)}" for flag in ("listen", "advertise")]
-        words += [f"--{flag}-peer-urls={peers[number]}" for flag in ("listen", "initial-advertise")]
-        words += ["--initial-cluster=" + ",".join(f"{one}={url}" for one, url in peers.items())]
         words += [f"--watch-progress-notify-interval={self.progress_ms}ms", *self.more_flags]
         with open(self.directory / f"{number}.log", "a") as log:
             self.processes[number] = subprocess.Popen(words, stdout=log, stderr=log, env={"PATH": os.environ["PATH"]})

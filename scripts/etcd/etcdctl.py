@@ -1,7 +1,9 @@
 """Every served call through etcdctl: without a login, and then with users."""
 
 import contextlib
+import hashlib
 import json
+import pathlib
 import socket
 import subprocess
 import tempfile
@@ -21,7 +23,8 @@ class Etcdctl:
         self.passed = self.failed = 0
 
     def words(self, command: str) -> list[str]:
-        return [self.program, f"--endpoints={self.nodes.addresses()}", *command.split()]
+        """The command goes to all nodes, unless it names its own."""
+        return [self.program, *[f"--endpoints={self.nodes.addresses()}"] * ("--endpoints" not in command), *command.split()]
 
     def run(self, command: str, given: str = "") -> subprocess.CompletedProcess[str]:
         return subprocess.run(self.words(command), input=given, capture_output=True, text=True, timeout=60, check=False)
@@ -147,31 +150,125 @@ def cluster(ctl: Etcdctl) -> None:
     ctl.mentions("defrag", "Finished defragmenting", len(addresses))
     ctl.mentions("auth status", "Authentication Status: false")
     if not isinstance(ctl.nodes, Etcd):
-        for command in ("user add someone:secret", "role list", "member remove 2", "endpoint hashkv"):
-            ctl.refuses(command, "Unimplemented")
+        ctl.refuses("member remove 2", "Unimplemented")
 
 
-def add_users(ctl: Etcdctl) -> str:
-    """Lets `app` read and write /app/, and `reader` read it. Returns the administrator's name."""
+def hashes(ctl: Etcdctl) -> None:
+    def at(revision: int) -> set[int]:
+        # Afterwards each member of etcd has applied the last write.
+        ctl.mentions("endpoint health", "is healthy", len(ctl.nodes.numbers))
+        return {one["HashKV"]["hash"] for one in ctl.json(f"endpoint hashkv --cluster --rev={revision}")}
+
+    revision = ctl.json("put /hashed 1")["header"]["revision"]
+    before = at(0)
+    ctl.prints("put /hashed 2", "OK")
+    after = at(0)
+    ctl.note(len(before) == len(after) == 1, f"all nodes have one hash: {before}, {after}")
+    ctl.note(before != after, "a put changes the hash")
+    ctl.note(at(revision) == before, "a revision keeps its hash")
+    ctl.refuses("endpoint hashkv --rev=3", "required revision has been compacted")
+    ctl.refuses(f"endpoint hashkv --rev={revision + 99}", "required revision is a future revision")
+
+
+def leader(ctl: Etcdctl) -> None:
+    def leaders() -> set[int]:
+        return {one["Status"]["leader"] for one in ctl.json("endpoint status")}
+
+    for member in ctl.json("member list")["members"]:
+        if {member["ID"]} != leaders():
+            ctl.mentions(f"move-leader {member['ID']:x}", "Leadership transferred")
+            ctl.soon(f"{member['name']} leads", leaders, {member["ID"]}.__eq__)
+            ctl.prints("put /led 1", "OK")
+    ctl.refuses("move-leader abcdef", "bad leader transferee")
+
+
+def snapshot(ctl: Etcdctl, login: str = "") -> None:
+    """The scene `snapshots` shows that etcd can restore such a file."""
+    ctl.prints(f"{login} put /saved unmistakable", "OK")
+    for address in ctl.nodes.addresses().split(","):
+        with tempfile.TemporaryDirectory() as scratch:
+            file = pathlib.Path(scratch, "snapshot.db")
+            ctl.prints(f"{login} --endpoints={address} get /saved", "/saved unmistakable")
+            ctl.mentions(f"{login} --endpoints={address} snapshot save {file}", "Snapshot saved")
+            data = file.read_bytes() if file.exists() else b""
+            ctl.note(hashlib.sha256(data[:-32]).digest() == data[-32:], f"the snapshot of {address} ends with its checksum")
+            ctl.note(b"unmistakable" in data, f"the snapshot of {address} has the last write")
+
+
+def datascale(ctl: Etcdctl) -> None:
+    """It reads the node's memory from /metrics on the same port."""
+    ctl.mentions("check datascale --load=s", "PASS: Approximate system memory used")
+
+
+def roles(ctl: Etcdctl) -> None:
+    """Users by etcd's own calls. None is left at the end, and no login is demanded."""
+    admin, app = "--user=root:sesame", "--user=app:secret"
+    for name, access in (("app", "readwrite"), ("reader", "read")):
+        ctl.prints(f"user add {name}:secret", f"User {name} created")
+        ctl.prints(f"role add {name}", f"Role {name} created")
+        ctl.prints(f"role grant-permission {name} {access} /app/ --prefix", f"Role {name} updated")
+        ctl.prints(f"user grant-role {name} {name}", f"Role {name} is granted to user {name}")
+    ctl.prints("user get app", "User: app Roles: app")
+    ctl.prints("role get reader", "Role reader KV Read: [/app/, /app0) (prefix /app/) KV Write:")
+    ctl.prints("role list", "app reader")
+    for command, error in {
+        "user add app:other": "user name already exists",
+        "role add app": "role name already exists",
+        "user get nobody": "user name not found",
+        "user grant-role app nothing": "role name not found",
+        "user revoke-role app reader": "role is not granted to the user",
+        "role revoke-permission app /other": "permission is not granted to the role",
+        "auth enable": "root user does not exist",
+    }.items():
+        ctl.refuses(command, error)
+    ctl.prints("user add root:sesame", "User root created")
+    ctl.prints("user add certified --no-password", "User certified created")
+    ctl.prints("user list", "app certified reader root")
+    # etcdctl adds the role root, and grants it.
+    ctl.prints("auth enable", "Authentication Enabled")
+    permissions(ctl, admin)
+    snapshot(ctl, admin)
+    ctl.refuses("--user=certified:any get /app/a", "authentication failed")
+    ctl.prints(f"{app} user get app", "User: app Roles: app")
+    for command in ("user list", "user get root", "user add more:secret", "user grant-role app root", "user delete reader", "role add more",
+                    "role grant-permission app read / --prefix", "auth disable", "endpoint hashkv"):
+        ctl.refuses(f"{app} {command}", "permission denied")
+    with tempfile.TemporaryDirectory() as scratch:
+        ctl.refuses(f"{app} --endpoints={ctl.nodes.address(1)} snapshot save {scratch}/snapshot.db", "permission denied")
+    for command in ("user delete root", "user revoke-role root root"):
+        ctl.refuses(f"{admin} {command}", "invalid auth management")
+    ctl.prints(f"{admin} user passwd app --interactive=false", "Password updated", "changed\n")
+    ctl.refuses(f"{app} get /app/a", "authentication failed")
+    ctl.prints("--user=app:changed put /app/a 1", "OK")
+    ctl.mentions(f"{admin} role revoke-permission app /app/ --prefix", "is revoked from role app")
+    ctl.refuses("--user=app:changed put /app/a 2", "permission denied")
+    ctl.prints(f"{admin} user revoke-role reader reader", "Role reader is revoked from user reader")
+    ctl.refuses("--user=reader:secret get /app/a", "permission denied")
+    ctl.prints(f"{admin} auth disable", "Authentication Disabled")
+    ctl.soon("no login is demanded", lambda: ctl.run("del /app/a"), lambda result: result.returncode == 0)
+    ctl.mentions("auth status", "Authentication Status: false")
+    for kind, names in {"role": "app reader root", "user": "app certified reader root"}.items():
+        for name in names.split():
+            ctl.prints(f"{kind} delete {name}", f"{kind.title()} {name} deleted")
+        ctl.prints(f"{kind} list", "")
+
+
+def acl_users(ctl: Etcdctl) -> None:
+    """The same permissions by Quorate's rules."""
     if isinstance(ctl.nodes, Etcd):
-        commands = ["user add root:sesame", "user grant-role root root"]
-        for user, access in (("app", "readwrite"), ("reader", "read")):
-            commands += [f"user add {user}:secret", f"role add {user}", f"user grant-role {user} {user}"]
-            commands += [f"role grant-permission {user} {access} /app/ --prefix"]
-        for command in [*commands, "auth enable"]:
-            ctl.run(command).check_returncode()
-        return "root"
+        return
     with socket.create_connection(("127.0.0.1", ctl.nodes.port(1)), 30) as connection, connection.makefile("rb") as replies:
         for rules in ("app on >secret etcd=default ~/app/* +get +set +del", "reader on >secret keyspaces=etcd ~/app/* +get",
                       "default resetpass >sesame"):
             connection.sendall(f"ACL SETUSER {rules}\r\n".encode())
             if (reply := replies.readline()) != b"+OK\r\n":
                 raise SystemExit(f"ACL SETUSER {rules}: {reply!r}")
-    return "default"
+    permissions(ctl, "--user=default:sesame")
 
 
-def users(ctl: Etcdctl) -> None:
-    admin, app, reader = f"--user={add_users(ctl)}:sesame", "--user=app:secret", "--user=reader:secret"
+def permissions(ctl: Etcdctl, admin: str) -> None:
+    """`app` may read and write /app/, and `reader` read it."""
+    app, reader = "--user=app:secret", "--user=reader:secret"
     until("logins are demanded", lambda: ctl.run("get /k/a").returncode, 10)
     ctl.mentions(f"{admin} auth status", "Authentication Status: true")
     for command in ("get /k/a", "put /k/a 1"):
@@ -208,7 +305,7 @@ def users(ctl: Etcdctl) -> None:
 
 def check_etcdctl(program: str, nodes: Cluster) -> None:
     ctl = Etcdctl(program, nodes)
-    for part in (keys, leases, recipes, cluster, users):
+    for part in (keys, leases, recipes, cluster, hashes, leader, snapshot, roles, datascale, acl_users):
         part(ctl)
     print(f"{ctl.passed} passed, {ctl.failed} failed")
     if ctl.failed:

@@ -32,8 +32,8 @@ ADAPTER, TAG = HERE / "go/integration/nodes.go", "-tags=inside_etcd_tests"
 KNOWN_FAILURES = HERE / "integration-failures.toml"
 # By package, the files of tests that run, without `_test.go`.
 FILES = {
-    "integration": "revision txn_range_consistency v3_election v3_grpc v3_kv v3_lease v3_stm v3election_grpc v3lock_grpc",
-    "integration/clientv3": "kv txn namespace mirror ordering_kv ordering_util",
+    "integration": "revision txn_range_consistency v3_auth v3_election v3_grpc v3_kv v3_lease v3_stm v3election_grpc v3lock_grpc",
+    "integration/clientv3": "kv txn namespace mirror mirror_auth ordering_kv ordering_util user maintenance",
     "integration/clientv3/watch": "*",
     "integration/clientv3/lease": "*",
     "integration/clientv3/naming": "*",
@@ -125,7 +125,7 @@ class Control(contextlib.ExitStack):
         nodes.configure(**settings)
         self.clusters.append(self.enter_context(nodes))
         index = len(self.clusters) - 1
-        return [{"cluster": index, "number": one, "address": nodes.address(one), "metrics": nodes.metrics_url(one)} for one in nodes.numbers]
+        return [{"cluster": index, "number": one, "address": nodes.address(one)} for one in nodes.numbers]
 
     def start(self, cluster: int, number: int) -> None:
         nodes = self.clusters[cluster]

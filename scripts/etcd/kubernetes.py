@@ -1,6 +1,8 @@
 """A kube-apiserver on loopback, and the move of its objects from etcd."""
 
+import contextlib
 import http.client
+import itertools
 import json
 import pathlib
 import random
@@ -17,6 +19,7 @@ from etcd.clusters import Cluster
 from nodes import free_base, until
 
 OBJECTS = "/api/v1/namespaces/default/configmaps"
+HEADERS = {"Authorization": "Bearer check", "Content-Type": "application/json"}
 WRITERS = 8
 
 
@@ -71,14 +74,22 @@ class ApiServer:
     def client_flags(self) -> list[str]:
         return [f"-url=https://127.0.0.1:{self.port}", f"-ca={self.certificate()}", "-token=check"]
 
+    def connect(self) -> http.client.HTTPSConnection:
+        context = ssl.create_default_context(cafile=self.certificate())
+        return http.client.HTTPSConnection("127.0.0.1", self.port, context=context, timeout=60)
+
+    def watch(self, path: str, version: str, count: int) -> list[Any]:
+        """The first `count` events after a resourceVersion, or fewer if the watch ends."""
+        with contextlib.closing(self.connect()) as link:
+            link.request("GET", f"{path}?watch=true&resourceVersion={version}&timeoutSeconds=30", None, HEADERS)
+            return [json.loads(line) for line in itertools.islice(link.getresponse(), count)]
+
     def ask(self, verb: str, path: str, body: object = None) -> Any:
         """The response, or None after any failure. Each thread keeps a connection."""
         if not hasattr(self.local, "link"):
-            context = ssl.create_default_context(cafile=self.certificate())
-            self.local.link = http.client.HTTPSConnection("127.0.0.1", self.port, context=context, timeout=60)
+            self.local.link = self.connect()
         try:
-            headers = {"Authorization": "Bearer check", "Content-Type": "application/json"}
-            self.local.link.request(verb, path, json.dumps(body).encode() if body else None, headers)
+            self.local.link.request(verb, path, json.dumps(body).encode() if body else None, HEADERS)
             response = self.local.link.getresponse()
             text = response.read()
         except (OSError, http.client.HTTPException):

@@ -34,7 +34,6 @@ type node struct {
 	Cluster int    `json:"cluster"`
 	Number  int    `json:"number"`
 	Address string `json:"address"`
-	Metrics string `json:"metrics"`
 	peers   []*Member
 	stopped chan struct{}
 }
@@ -107,7 +106,7 @@ func (c *Cluster) Launch(t testutil.TB) {
 	for i, m := range c.Members {
 		started[i].peers = c.Members
 		nodes.Store(m, started[i])
-		m.ClientURLs = types.MustNewURLs([]string{started[i].Metrics})
+		m.ClientURLs = types.MustNewURLs([]string{"http://" + started[i].Address})
 		if err := m.attach(); err != nil {
 			t.Fatal(err)
 		}
