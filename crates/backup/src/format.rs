@@ -52,7 +52,9 @@ const BODY_BYTES_MAX: u64 = limits::DEFAULT.backup_page as u64;
 /// Why a backup is refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("not a backup of Quorate; if it is compressed or encrypted, pipe it through what undoes that")]
+    #[error(
+        "not a backup of Quorate; if it is compressed or encrypted, pipe it through what undoes that. For a snapshot of etcd, use `quorate import`"
+    )]
     Foreign,
     #[error("the backup has format {0}, and this build reads up to {VERSION}; use a newer quorate")]
     Newer(u32),

@@ -123,7 +123,7 @@ enum Command {
     Archive(archive::ArchiveArgs),
     /// Fill an empty cluster from a backup or an archive, or bring back some keys
     Restore(backup::RestoreArgs),
-    /// Copy keys from a running Redis or etcd, or from an RDB file, or run a file of commands
+    /// Copy keys from a running Redis or etcd, or from an RDB file or a snapshot of etcd, or run a file of commands
     Import(migrate::import::ImportArgs),
     /// Copy all keys to a running Redis, an RDB file, or a file of commands
     Export(migrate::export::ExportArgs),

@@ -6,6 +6,8 @@
 //! if another has begun.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +27,9 @@ use crate::cluster::unexpected;
 use crate::views::{View, inconsistent};
 
 const PURGE_POLL: Duration = Duration::from_millis(200);
+
+/// A random number by which a key space tells this process's steps from those of another restore.
+static RUN: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(()).max(1));
 
 /// A step on a view of the shard that has this address.
 pub(super) fn view_step(address: &[u8], step: &str) -> Command {
@@ -170,11 +175,12 @@ pub(super) async fn clear(cluster: &Cluster, name: &Name) -> Result<(), Failure>
             name,
             &Write::Clear(RestoreStep {
                 restore,
+                run: *RUN,
                 ..RestoreStep::default()
             }),
         )
         .await?;
-        if state.restore != restore {
+        if state.restore != restore || state.is_restored_by_another(*RUN) {
             return Err(refused(name, Error::OtherImport));
         } else if state.clear_from.is_empty() {
             return Ok(());
@@ -184,7 +190,9 @@ pub(super) async fn clear(cluster: &Cluster, name: &Name) -> Result<(), Failure>
 
 pub(super) async fn load(cluster: &Cluster, page: &Bytes) -> Result<(), Failure> {
     let (name, page) = decode_page(page).map_err(inconsistent)?;
-    write::<Empty>(cluster, &name, &Write::Load(page)).await.map(drop)
+    write::<Empty>(cluster, &name, &Write::Load(BackupPage { run: *RUN, ..page }))
+        .await
+        .map(drop)
 }
 
 /// Lets clients use the key space again, at a revision that none of them has seen.
@@ -195,6 +203,7 @@ pub(super) async fn open(cluster: &Cluster, name: &Name) -> Result<(), Failure> 
         name,
         &Write::Open(RestoreStep {
             restore,
+            run: *RUN,
             ..RestoreStep::default()
         }),
     )

@@ -41,8 +41,17 @@ impl Table {
     }
 
     fn takes(&self, user: &User, existing: Existing) -> bool {
-        existing == Existing::Replace || !self.get(&user.name).is_some_and(|known| is_backed_up(known))
+        let is_set_up = self
+            .get(&user.name)
+            .is_some_and(|known| is_backed_up(known) && !only_lacks_etcd(known));
+        !is_set_up || existing == Existing::Replace && !only_lacks_etcd(user)
     }
+}
+
+/// Whether this is a default user to which nothing has happened but etcd's `auth enable`. It is restored in the place of an
+/// untouched one, but otherwise counts as untouched itself.
+fn only_lacks_etcd(user: &User) -> bool {
+    user.name == DEFAULT && user.with_etcd(true) == Some(User::open(DEFAULT))
 }
 
 /// Whether a user takes part in backups and restores. Join tokens do not, since they belong to their cluster. An
@@ -96,9 +105,9 @@ impl Restored {
 
     /// Adds the users to the table, as change `number`. The table may have changed since the dump was read.
     pub(crate) fn apply(&self, table: &mut Table, number: u64) {
-        for (id, permissions) in &self.roles {
+        for (id, role) in &self.roles {
             if self.existing == Existing::Replace || !table.roles.contains_key(id) {
-                table.roles.insert(id.clone(), permissions.clone());
+                table.roles.insert(id.clone(), role.clone());
             }
         }
         table.follow_roles();

@@ -12,12 +12,13 @@ use quorate_model_etcd::messages::etcd::Permission;
 use quorate_proto::KeySpace;
 
 use crate::password::{Digest, hex};
-use crate::roles::{ROOT, is_role_name, is_valid_permission};
+use crate::roles::{ROLES_MAX, ROOT, Role, encode_role, is_role_name, is_valid_permission};
 use crate::rule::{ChangeError, Rules};
-use crate::table::{BYTES_MAX, Change, Table};
+use crate::table::{BYTES_MAX, Change, DEFAULT, Table};
 use crate::user::User;
 
-/// These calls cannot fill the table, so that a tenant's administrator leaves room for the cluster's.
+/// These calls cannot fill the table, so that a tenant's administrator leaves room for the cluster's. Of this much, a key
+/// space may take three times what is left, so that it leaves room for other tenants too.
 const TABLE_BYTES_MAX: usize = BYTES_MAX / 4 * 3;
 
 /// One of etcd's calls that change users or roles.
@@ -67,14 +68,22 @@ pub enum AuthError {
     NoRootRole,
     #[error("etcdserver: invalid auth management")]
     Invalid,
-    #[error("quorate: the name of a user or a role has no spaces or control characters")]
+    #[error("quorate: the name of a user or a role has up to 512 bytes, and no spaces or control characters")]
     InvalidName,
     #[error(
         "quorate: only the key space default can do without logins, and only while the default user has no password"
     )]
     AlwaysEnabled,
-    #[error("quorate: the cluster has too many users and roles")]
+    #[error("quorate: the key space has too many users and roles")]
     TooMany,
+    #[error("quorate: a user may have at most {ROLES_MAX} roles")]
+    TooManyRoles,
+    #[error("etcdserver: permission denied")]
+    Denied,
+    #[error(
+        "quorate: the default user is bound to this key space, and needs no password; change that with ACL SETUSER"
+    )]
+    DefaultIsBound,
 }
 
 impl From<AuthError> for ChangeError {
@@ -88,16 +97,18 @@ impl From<AuthError> for ChangeError {
 pub struct EtcdChange {
     key_space: Name,
     call: AuthChange,
+    /// The name and the generation of the caller. Its rights may end while the change waits for its turn.
+    by: (Vec<u8>, u64),
     /// For a call about a user: its name, and the rules that set its password.
     pub(crate) rules: Option<Rules>,
 }
 
 impl AuthChange {
-    /// The change of the table that this call makes in a key space.
+    /// The change of the table that a user makes by this call in a key space.
     ///
     /// # Errors
     /// If a user's name is invalid.
-    pub fn within(self, key_space: &Name) -> Result<Change, ChangeError> {
+    pub fn within(self, key_space: &Name, by: &User) -> Result<Change, ChangeError> {
         let user = match &self {
             Self::AddUser(name, password) | Self::SetPassword(name, password) => Some((name, *password)),
             Self::DeleteUser(name) | Self::GrantRole(name, _) | Self::RevokeRole(name, _) => {
@@ -111,9 +122,10 @@ impl AuthChange {
             Rules::new(name.as_bytes(), words.map(str::as_bytes))
         });
         Ok(Change::Etcd(Box::new(EtcdChange {
-            rules: rules.transpose()?,
+            rules: rules.transpose().map_err(|_| AuthError::InvalidName)?,
             key_space: key_space.clone(),
             call: self,
+            by: (by.name().to_vec(), by.generation()),
         })))
     }
 }
@@ -154,13 +166,14 @@ impl Table {
             .filter(move |user| user.etcd_key_space() == Some(key_space))
     }
 
-    /// The user with this name, if it is bound to the key space.
+    /// The user with this name, if it is bound to the key space. The default user belongs to the cluster even then.
     ///
     /// # Errors
     /// If there is none.
     pub fn user_of(&self, key_space: &Name, name: &str) -> Result<&User, AuthError> {
         let user = self
             .get(name.as_bytes())
+            .filter(|user| user.name() != DEFAULT)
             .filter(|user| user.etcd_key_space() == Some(key_space));
         user.map(|user| &**user).ok_or(AuthError::UserNotFound)
     }
@@ -177,7 +190,8 @@ impl Table {
     /// If the key space has no such role.
     pub fn role(&self, key_space: &Name, name: &str) -> Result<&[Permission], AuthError> {
         let role = self.roles.get(&(key_space.clone(), name.to_owned()));
-        role.map(Vec::as_slice).ok_or(AuthError::RoleNotFound)
+        role.map(|role| &role.permissions[..])
+            .ok_or(AuthError::RoleNotFound)
     }
 
     /// Whether a user of this key space can be given a role of this name.
@@ -197,7 +211,27 @@ impl Table {
         self.default_user().is_open() && !self.is_open_to_etcd() && !self.users().any(is_root)
     }
 
+    /// The size of a key space's users and roles in the table.
+    fn bytes_of(&self, key_space: &Name) -> usize {
+        let roles = self
+            .roles
+            .iter()
+            .filter(|((of, _), _)| of == key_space)
+            .map(encode_role);
+        self.users_of(key_space)
+            .map(User::encode)
+            .chain(roles)
+            .map(|line| line.len())
+            .sum()
+    }
+
     pub(crate) fn apply_etcd(&mut self, change: &EtcdChange, number: u64) -> Result<(), ChangeError> {
+        let caller = self
+            .get(&change.by.0)
+            .filter(|user| user.generation() == change.by.1);
+        if !caller.is_some_and(|user| user.is_on() && user.administers(&change.key_space)) {
+            return Err(AuthError::Denied.into());
+        }
         let (bytes_before, lacked_root) = (self.bytes(), self.lacks_root());
         match (&change.call, &change.rules) {
             (AuthChange::Enable(is_on), _) => self.enable(&change.key_space, *is_on)?,
@@ -206,7 +240,9 @@ impl Table {
         }
         if self.lacks_root() && !lacked_root {
             return Err(AuthError::Invalid.into());
-        } else if self.bytes() > bytes_before.max(TABLE_BYTES_MAX) {
+        } else if self.bytes() > bytes_before
+            && self.bytes() + self.bytes_of(&change.key_space) / 3 > TABLE_BYTES_MAX
+        {
             return Err(AuthError::TooMany.into());
         }
         Ok(())
@@ -230,6 +266,9 @@ impl Table {
                     return Err(AuthError::RoleNotFound.into());
                 }
                 user.roles.insert(role.clone());
+                if user.roles.len() > ROLES_MAX {
+                    return Err(AuthError::TooManyRoles.into());
+                }
                 user
             }
             AuthChange::RevokeRole(name, role) => {
@@ -258,7 +297,7 @@ impl Table {
             AuthChange::AddRole(name) if self.roles.contains_key(&id(name)) => {
                 return Err(AuthError::RoleExists);
             }
-            AuthChange::AddRole(name) => drop(self.roles.insert(id(name), Vec::new())),
+            AuthChange::AddRole(name) => drop(self.roles.insert(id(name), Role::new(Vec::new()))),
             AuthChange::DeleteRole(name) => {
                 self.roles.remove(&id(name)).ok_or(AuthError::RoleNotFound)?;
                 let holders = self
@@ -271,15 +310,17 @@ impl Table {
             }
             AuthChange::GrantPermission(_, it) if !is_valid_permission(it) => return Err(AuthError::Invalid),
             AuthChange::GrantPermission(name, it) => {
-                let all = self.roles.get_mut(&id(name)).ok_or(AuthError::RoleNotFound)?;
-                match position(all, it) {
+                let mut all = self.role(&change.key_space, name)?.to_vec();
+                match position(&all, it) {
                     Ok(at) => all[at].perm_type = it.perm_type,
                     Err(at) => all.insert(at, it.clone()),
                 }
+                self.roles.insert(id(name), Role::new(all));
             }
             AuthChange::RevokePermission(name, it) => {
-                let all = self.roles.get_mut(&id(name)).ok_or(AuthError::RoleNotFound)?;
-                all.remove(position(all, it).map_err(|_| AuthError::PermissionNotGranted)?);
+                let mut all = self.role(&change.key_space, name)?.to_vec();
+                all.remove(position(&all, it).map_err(|_| AuthError::PermissionNotGranted)?);
+                self.roles.insert(id(name), Role::new(all));
             }
             other => unreachable!("{other:?} is about no role"),
         }
@@ -289,7 +330,16 @@ impl Table {
 
     /// Takes the grant for etcd's keys from the default user, or gives it back. Its other key spaces stay open.
     fn enable(&mut self, key_space: &Name, is_on: bool) -> Result<(), AuthError> {
-        if *key_space != Name::DEFAULT || !self.default_user().is_open() {
+        if self.default_user().is_open() && self.default_user().etcd_key_space() == Some(key_space) {
+            return if is_on {
+                Err(AuthError::DefaultIsBound)
+            } else {
+                Ok(())
+            };
+        } else if *key_space != Name::DEFAULT
+            || !self.default_user().is_open()
+            || self.default_user().etcd_key_space().is_some()
+        {
             return if is_on {
                 Ok(())
             } else {
@@ -303,195 +353,5 @@ impl Table {
             true if self.user_of(key_space, ROOT).is_ok() => Err(AuthError::NoRootRole),
             true => Err(AuthError::NoRootUser),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_model_etcd::Keys;
-    use quorate_model_etcd::messages::etcd::PermissionType;
-
-    use super::AuthChange::*;
-    use super::*;
-    use crate::{Existing, Restored, Rights, SlowHash};
-
-    fn name(text: &str) -> Name {
-        Name::parse(text.as_bytes()).unwrap()
-    }
-
-    /// Also checks that the result survives being stored.
-    fn apply(table: &mut Table, mut change: Change) -> Result<(), String> {
-        if let Some(rules) = change.rules_mut() {
-            rules.hash(|_, digest| SlowHash(digest.0));
-        }
-        let changed = table.changed(&change, 1, 0).map_err(|error| error.0)?;
-        assert_eq!(table.decode_next(&changed.encode()).as_ref(), Some(&changed));
-        *table = changed;
-        Ok(())
-    }
-
-    fn call(table: &mut Table, key_space: &str, call: AuthChange) -> Result<(), String> {
-        apply(table, call.within(&name(key_space)).unwrap())
-    }
-
-    fn set(table: &mut Table, user: &str, rules: &str) -> Result<(), String> {
-        let rules = Rules::new(user.as_bytes(), rules.split(' ').map(str::as_bytes));
-        apply(table, Change::Set(rules.unwrap()))
-    }
-
-    fn refused(error: AuthError) -> Result<(), String> {
-        Err(error.to_string())
-    }
-
-    fn prefix(text: &str) -> Permission {
-        let [key, range_end] = Keys::with_prefix(text.as_bytes()).map(Into::into);
-        Permission {
-            perm_type: PermissionType::READWRITE,
-            key,
-            range_end,
-        }
-    }
-
-    fn may(table: &Table, user: &str, key_space: &str, key: &str) -> bool {
-        let user = table.get(user.as_bytes()).unwrap();
-        user.has_role_for(&name(key_space), Some(Keys::One(key.as_bytes())), Rights::BOTH)
-    }
-
-    /// The user `ann` of `alpha` has the role `app`, with the keys under `/a/`.
-    fn with_ann() -> Table {
-        let mut table = Table::default();
-        for step in [
-            AddUser("ann".into(), Some(Digest::of(b"pw"))),
-            AddRole("app".into()),
-            GrantRole("ann".into(), "app".into()),
-            GrantPermission("app".into(), prefix("/a/")),
-        ] {
-            call(&mut table, "alpha", step).unwrap();
-        }
-        table
-    }
-
-    #[test]
-    fn a_user_follows_the_changes_of_its_roles() {
-        let mut table = with_ann();
-        assert!(may(&table, "ann", "alpha", "/a/1") && !may(&table, "ann", "alpha", "/b"));
-        call(&mut table, "alpha", RevokePermission("app".into(), prefix("/a/"))).unwrap();
-        assert!(!may(&table, "ann", "alpha", "/a/1"));
-        call(&mut table, "alpha", DeleteRole("app".into())).unwrap();
-        call(&mut table, "alpha", AddRole("app".into())).unwrap();
-        call(&mut table, "alpha", GrantPermission("app".into(), prefix(""))).unwrap();
-        assert!(!may(&table, "ann", "alpha", "/a/1"), "it is another role");
-    }
-
-    #[test]
-    fn no_call_and_no_role_reaches_beyond_its_key_space() {
-        let mut table = with_ann();
-        set(&mut table, "admin", "on >pw ~* +@all").unwrap();
-        call(&mut table, "alpha", GrantRole("ann".into(), ROOT.into())).unwrap();
-        assert!(may(&table, "ann", "alpha", "/b") && !may(&table, "ann", "beta", "/a/1"));
-        assert!(!table.get(b"ann").unwrap().has_redis());
-        for user in ["ann", "admin", "default"] {
-            for step in [
-                SetPassword(user.into(), None),
-                DeleteUser(user.into()),
-                GrantRole(user.into(), ROOT.into()),
-            ] {
-                assert_eq!(
-                    call(&mut table, "default", step),
-                    refused(AuthError::UserNotFound)
-                );
-            }
-            assert_eq!(
-                call(&mut table, "beta", AddUser(user.into(), None)),
-                refused(AuthError::UserExists)
-            );
-        }
-        assert_eq!(
-            call(&mut table, "beta", DeleteRole("app".into())),
-            refused(AuthError::RoleNotFound)
-        );
-        assert!(set(&mut table, "bob", "on etcd=beta role=app").is_err());
-        assert!(set(&mut table, "bob", "on role=root").is_err());
-    }
-
-    #[test]
-    fn a_user_whose_password_a_tenant_has_set_gets_no_other_keys_without_a_reset() {
-        let mut table = with_ann();
-        for rules in ["etcd=beta", "resetetcd", "resetpass resetetcd"] {
-            assert!(
-                set(&mut table, "ann", rules).unwrap_err().contains("reset"),
-                "{rules}"
-            );
-        }
-        set(&mut table, "ann", "reset on etcd=beta").unwrap();
-        assert_eq!(table.get(b"ann").unwrap().passwords(), Some(0));
-        set(&mut table, "bob", "on etcd=alpha role=app role=root").unwrap();
-        set(&mut table, "bob", "etcd=beta").unwrap();
-        assert_eq!(table.get(b"bob").unwrap().roles().count(), 0);
-    }
-
-    #[test]
-    fn the_roles_end_with_their_key_space() {
-        let mut table = with_ann();
-        let eviction = table.eviction(&name("alpha")).unwrap();
-        apply(&mut table, eviction).unwrap();
-        assert!(table.eviction(&name("alpha")).is_none());
-        assert_eq!(table.roles_of(&name("alpha")).count(), 0);
-        assert!(!may(&table, "ann", "alpha", "/a/1"));
-    }
-
-    #[test]
-    fn a_dump_restores_the_roles() {
-        let (dump, mut table) = (with_ann().dump(7), Table::default());
-        let restored = Restored::read(&dump, &table, 7, Existing::Keep).unwrap();
-        assert!(restored.cluster_version() > 0);
-        apply(&mut table, Change::Restore(restored)).unwrap();
-        assert_eq!(table, with_ann());
-    }
-
-    #[test]
-    fn logins_are_demanded_only_while_a_root_can_undo_that() {
-        let mut table = Table::default();
-        assert_eq!(
-            call(&mut table, "default", Enable(true)),
-            refused(AuthError::NoRootUser)
-        );
-        call(&mut table, "default", AddUser(ROOT.into(), None)).unwrap();
-        assert_eq!(
-            call(&mut table, "default", Enable(true)),
-            refused(AuthError::NoRootRole)
-        );
-        call(&mut table, "default", GrantRole(ROOT.into(), ROOT.into())).unwrap();
-        call(&mut table, "default", Enable(true)).unwrap();
-        assert!(!table.is_open_to_etcd() && table.default_user().has_redis());
-        assert_eq!(
-            call(&mut table, "default", DeleteUser(ROOT.into())),
-            refused(AuthError::Invalid)
-        );
-        assert_eq!(
-            call(&mut table, "alpha", Enable(false)),
-            refused(AuthError::AlwaysEnabled)
-        );
-        call(&mut table, "default", Enable(false)).unwrap();
-        call(&mut table, "default", DeleteUser(ROOT.into())).unwrap();
-        assert_eq!(table, Table::default());
-    }
-
-    #[test]
-    fn a_tenant_leaves_room_in_the_table() {
-        let mut table = with_ann();
-        let mut grant = |nth: u32| {
-            call(
-                &mut table,
-                "alpha",
-                GrantPermission("app".into(), prefix(&format!("{nth:8000}"))),
-            )
-        };
-        assert_eq!(
-            (0..).map(&mut grant).find(Result::is_err),
-            Some(refused(AuthError::TooMany))
-        );
-        set(&mut table, "admin", &format!("on ~{}", "k".repeat(60_000))).unwrap();
-        call(&mut table, "alpha", DeleteRole("app".into())).unwrap();
     }
 }

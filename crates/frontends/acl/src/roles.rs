@@ -4,6 +4,7 @@
 //! comes on top of the user's rules.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use quorate_model_etcd::messages::etcd::{Permission, PermissionType};
@@ -17,15 +18,39 @@ pub const ROOT: &str = "root";
 
 /// How the line of a role begins in the stored table. A user's name has no space.
 const LINE: &str = "role ";
+const NAME_BYTES_MAX: usize = 512;
 /// No key is empty, so this is the least one.
 const LEAST_KEY: &[u8] = &[0];
 
-/// The permissions of each role, by its key space and its name. They are sorted by their keys.
-pub(crate) type Roles = BTreeMap<(Name, String), Vec<Permission>>;
+/// A user may have so many roles. A check goes through them all.
+pub(crate) const ROLES_MAX: usize = 256;
 
-/// Whether a role can have this name. It must be one word in a rule.
+/// The roles, by their key spaces and their names.
+pub(crate) type Roles = BTreeMap<(Name, String), Arc<Role>>;
+
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Role {
+    /// Sorted by their keys.
+    pub(crate) permissions: Vec<Permission>,
+    read: Ranges,
+    write: Ranges,
+}
+
+impl Role {
+    pub(crate) fn new(permissions: Vec<Permission>) -> Arc<Self> {
+        let but = |other| Ranges::merged(permissions.iter().filter(|it| it.perm_type != other));
+        Arc::new(Self {
+            read: but(PermissionType::WRITE),
+            write: but(PermissionType::READ),
+            permissions,
+        })
+    }
+}
+
+/// Whether etcd's calls can give a role or a user this name. It must be one word in a rule.
 pub(crate) fn is_role_name(name: &str) -> bool {
-    !name.is_empty() && !name.contains(|letter: char| letter.is_control() || letter == ' ')
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && !name.contains(|letter: char| letter.is_control() || letter == ' ')
 }
 
 /// Whether a permission has a known type, and names at least one key.
@@ -36,9 +61,9 @@ pub fn is_valid_permission(permission: &Permission) -> bool {
         && Keys::of(&permission.key, &permission.range_end).contains(&permission.key)
 }
 
-pub(crate) fn encode_role(((key_space, name), permissions): (&(Name, String), &Vec<Permission>)) -> Vec<u8> {
+pub(crate) fn encode_role(((key_space, name), role): (&(Name, String), &Arc<Role>)) -> Vec<u8> {
     let mut line = format!("{LINE}{key_space} {name}");
-    for permission in permissions {
+    for permission in &role.permissions {
         let [key, end] = [&permission.key, &permission.range_end].map(|bytes| hex(bytes));
         line += &format!("\t{} {key} {end}", permission.perm_type);
     }
@@ -49,7 +74,7 @@ pub(crate) fn is_role_line(line: &[u8]) -> bool {
     line.starts_with(LINE.as_bytes())
 }
 
-pub(crate) fn decode_role(line: &[u8]) -> Option<((Name, String), Vec<Permission>)> {
+pub(crate) fn decode_role(line: &[u8]) -> Option<((Name, String), Arc<Role>)> {
     let mut fields = str::from_utf8(line).ok()?.strip_prefix(LINE)?.split('\t');
     let (key_space, name) = fields
         .next()?
@@ -64,19 +89,13 @@ pub(crate) fn decode_role(line: &[u8]) -> Option<((Name, String), Vec<Permission
         };
         is_valid_permission(&permission).then_some(permission)
     };
-    let permissions = fields.map(permission).collect::<Option<_>>()?;
-    Some((
-        (Name::parse(key_space.as_bytes()).ok()?, name.to_owned()),
-        permissions,
-    ))
+    let role = Role::new(fields.map(permission).collect::<Option<_>>()?);
+    Some(((Name::parse(key_space.as_bytes()).ok()?, name.to_owned()), role))
 }
 
-/// The keys that all roles of a user allow together.
+/// The roles of one user. All users of a role share it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Allowed {
-    read: Ranges,
-    write: Ranges,
-}
+pub(crate) struct Granted(pub(crate) Vec<Arc<Role>>);
 
 /// Ascending ranges `[start, end)`, of which no two touch. An end of `None` is open.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -104,34 +123,34 @@ impl Ranges {
         Self(all)
     }
 
-    fn cover(&self, keys: Keys<'_>) -> bool {
-        let (Keys::One(start) | Keys::From(start) | Keys::Between(start, _)) = keys;
-        let start = start.max(LEAST_KEY);
-        let begun = &self.0[..self.0.partition_point(|(own, _)| **own <= *start)];
-        begun
-            .last()
-            .is_some_and(|(_, own_end)| match (own_end.as_deref(), keys) {
-                (None, _) => true,
-                (Some(_), Keys::From(_)) => false,
-                (Some(own_end), Keys::One(_)) => start < own_end,
-                (Some(own_end), Keys::Between(_, end)) => start < own_end && end <= own_end,
-            })
+    /// The end of the range that has this key, if any does.
+    fn end_around(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        let (_, end) = self.0[..self.0.partition_point(|(start, _)| **start <= *key)].last()?;
+        let end = end.as_deref();
+        end.is_none_or(|end| key < end).then_some(end)
     }
 }
 
-impl Allowed {
-    pub(crate) fn of(permissions: &[&Permission]) -> Self {
-        let but = |other| Ranges::merged(permissions.iter().copied().filter(|it| it.perm_type != other));
-        Self {
-            read: but(PermissionType::WRITE),
-            write: but(PermissionType::READ),
-        }
+impl Granted {
+    /// Whether all these keys are allowed; with `None`, whether any key is.
+    pub(crate) fn allow(&self, keys: Option<Keys<'_>>, needed: Rights) -> bool {
+        (!needed.read || self.cover(keys, |role| &role.read))
+            && (!needed.write || self.cover(keys, |role| &role.write))
     }
 
-    /// Whether all these keys are allowed; with `None`, whether any key is.
-    pub(crate) fn has(&self, keys: Option<Keys<'_>>, needed: Rights) -> bool {
-        let has = |ranges: &Ranges| keys.map_or(!ranges.0.is_empty(), |keys| ranges.cover(keys));
-        (!needed.read || has(&self.read)) && (!needed.write || has(&self.write))
+    /// Several roles may cover a range together. So this goes from the end of one permission to that of the next.
+    fn cover(&self, keys: Option<Keys<'_>>, ranges: fn(&Role) -> &Ranges) -> bool {
+        let Some(keys @ (Keys::One(start) | Keys::From(start) | Keys::Between(start, _))) = keys else {
+            return self.0.iter().any(|role| !ranges(role).0.is_empty());
+        };
+        let mut next = start.max(LEAST_KEY);
+        loop {
+            match self.0.iter().find_map(|role| ranges(role).end_around(next)) {
+                None => return false,
+                Some(Some(end)) if keys.contains(end) => next = end,
+                Some(_) => return true,
+            }
+        }
     }
 }
 
@@ -180,8 +199,8 @@ mod tests {
                 read: true,
                 write: false,
             };
-            let found =
-                Allowed::of(&Vec::from_iter(granted)).has(Some(Keys::of(&asked.key, &asked.range_end)), read);
+            let found = Granted(granted.chunks(2).map(|some| Role::new(some.to_vec())).collect())
+                .allow(Some(Keys::of(&asked.key, &asked.range_end)), read);
             assert_eq!(found, expected, "{asked:?} under {granted:?}");
             outcomes[usize::from(found)] += 1;
         }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use quorate_model_etcd::Name;
 
 use crate::backup::Restored;
-use crate::etcd::EtcdChange;
+use crate::etcd::{AuthError, EtcdChange};
 use crate::password::{SlowHash, from_hex, hex};
-use crate::roles::{Allowed, Roles, decode_role, encode_role, is_role_line};
+use crate::roles::{Granted, ROLES_MAX, Roles, decode_role, encode_role, is_role_line};
 use crate::rule::{ChangeError, Rules};
 use crate::user::User;
 
@@ -191,6 +191,9 @@ impl Table {
         let user = known
             .unwrap_or_else(|| User::new(&rules.user, number))
             .with_rules(rules)?;
+        if user.roles.len() > ROLES_MAX {
+            return Err(AuthError::TooManyRoles.into());
+        }
         let is_known = |role: &&str| user.etcd_key_space().is_some_and(|of| self.knows_role(of, role));
         if let Some(role) = user.roles().find(|role| !is_known(role)) {
             return Err(ChangeError(format!(
@@ -201,7 +204,7 @@ impl Table {
     }
 
     pub(crate) fn put(&mut self, mut user: User) {
-        user.allowed = allowed_by(&self.roles, &user);
+        user.granted = granted_to(&self.roles, &user);
         debug_assert!(user.is_read_as_written(), "{user:?}");
         let line = user.encode();
         self.users.insert(user.name.clone(), (Arc::new(user), line));
@@ -211,12 +214,17 @@ impl Table {
         self.users.remove(name);
     }
 
-    /// Gives each user the keys that its roles allow now.
+    /// Gives each user its roles as they are now.
     pub(crate) fn follow_roles(&mut self) {
         for (user, _) in self.users.values_mut().filter(|(user, _)| !user.roles.is_empty()) {
-            let allowed = allowed_by(&self.roles, user);
-            if user.allowed != allowed {
-                Arc::make_mut(user).allowed = allowed;
+            let granted = granted_to(&self.roles, user);
+            if !granted
+                .0
+                .iter()
+                .map(Arc::as_ptr)
+                .eq(user.granted.0.iter().map(Arc::as_ptr))
+            {
+                Arc::make_mut(user).granted = granted;
             }
         }
     }
@@ -255,7 +263,9 @@ impl Table {
         let (mut users, mut roles) = (BTreeMap::new(), Roles::new());
         for line in lines {
             if is_role_line(line) {
-                roles.extend([decode_role(line)?]);
+                let (id, role) = decode_role(line)?;
+                let known = self.roles.get(&id).filter(|known| **known == role);
+                roles.insert(id, known.map_or(role, Arc::clone));
                 continue;
             }
             let name = line.split(|byte| *byte == b'\t').next()?;
@@ -275,9 +285,9 @@ impl Table {
     }
 }
 
-fn allowed_by(roles: &Roles, user: &User) -> Allowed {
+fn granted_to(roles: &Roles, user: &User) -> Granted {
     let of_role = |name: &String| roles.get(&(user.etcd_key_space()?.clone(), name.clone()));
-    Allowed::of(&Vec::from_iter(user.roles.iter().filter_map(of_role).flatten()))
+    Granted(user.roles.iter().filter_map(of_role).cloned().collect())
 }
 
 #[cfg(test)]

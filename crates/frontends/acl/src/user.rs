@@ -1,4 +1,6 @@
 //! One ACL user: its flags, passwords and selectors, its permission checks, and its encoding.
+//!
+//! Codes such as U4 name rules in `docs/internals/rules.md`.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +9,7 @@ use quorate_proto::KeySpace;
 
 use crate::grants::{GRANT, Grants};
 use crate::password::{SlowHash, from_hex, hex};
-use crate::roles::{Allowed, ROOT, is_role_name};
+use crate::roles::{Granted, ROOT, is_role_name};
 use crate::rule::{BINDING, ChangeError, Problem, ROLE, Rule, Rules};
 use crate::selector::{CheckedCommand, Denial, Rights, Selector, Space};
 use crate::table::DEFAULT;
@@ -42,8 +44,8 @@ pub struct User {
     etcd: Option<Name>,
     /// Its roles in that key space.
     pub(crate) roles: BTreeSet<String>,
-    /// The keys that those allow. This is not stored; the table keeps it up to date.
-    pub(crate) allowed: Allowed,
+    /// What those are at present. This is not stored; the table keeps it up to date.
+    pub(crate) granted: Granted,
     /// Whether etcd's calls have made the user or set its password. An administrator of just that key space may know it.
     pub(crate) is_delegated: bool,
     /// Where the rules of an unbound user apply. `None`: everywhere for the default user, and otherwise in Redis.
@@ -65,7 +67,7 @@ impl User {
             sanitizes: None,
             etcd: None,
             roles: BTreeSet::new(),
-            allowed: Allowed::default(),
+            granted: Granted::default(),
             is_delegated: false,
             grants: None,
             selectors: vec![Selector::nothing()],
@@ -180,10 +182,23 @@ impl User {
         self.etcd.as_ref() == Some(key_space) && self.roles.contains(ROOT)
     }
 
+    /// Whether the user may manage the users and roles of a key space: as its administrator, by the role [`ROOT`], or as one
+    /// of the cluster, by the right to `ACL SETUSER`.
+    #[must_use]
+    pub fn administers(&self, key_space: &Name) -> bool {
+        let setuser = CheckedCommand {
+            command: "acl|setuser",
+            first_argument: b"setuser",
+            ..CheckedCommand::default()
+        };
+        self.is_root_of(key_space) || self.is_granted(KeySpace::Etcd) && self.authorize(&setuser).is_ok()
+    }
+
     /// Whether the user's roles allow all these keys of a key space; with `None`, whether they allow any.
     #[must_use]
     pub fn has_role_for(&self, key_space: &Name, keys: Option<Keys<'_>>, needed: Rights) -> bool {
-        self.etcd.as_ref() == Some(key_space) && (self.roles.contains(ROOT) || self.allowed.has(keys, needed))
+        self.etcd.as_ref() == Some(key_space)
+            && (self.roles.contains(ROOT) || self.granted.allow(keys, needed))
     }
 
     /// The default user with or without the grant for etcd's keys. `None` if it would have no grant left.
@@ -455,11 +470,11 @@ impl User {
 
     /// Whether a node could decode the user's line, and would get the same user.
     pub(crate) fn is_read_as_written(&self) -> bool {
-        let allowed = self.allowed.clone();
-        Self::decode(&self.encode()).is_some_and(|read| *self == Self { allowed, ..read })
+        let granted = self.granted.clone();
+        Self::decode(&self.encode()).is_some_and(|read| *self == Self { granted, ..read })
     }
 
-    /// The user has no keys by its roles until the table has set `allowed`.
+    /// The user has no keys by its roles until the table has set `granted`.
     pub(crate) fn decode(line: &[u8]) -> Option<Self> {
         let number = |text| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
         let mut fields = line.split(|byte| *byte == b'\t');

@@ -1,14 +1,13 @@
 //! etcd's calls for users and roles: who may make them, and the answers to those that only read.
 
 use prost::Message;
-use quorate_acl::{AuthChange, AuthError, ROOT, Space, Table, User};
+use quorate_acl::{AuthChange, AuthError, DEFAULT, Denial, ROOT, Table, User};
 use quorate_model_etcd::messages::etcd::{
     AuthRoleGetResponse, AuthRolesResponse, AuthUserListResponse, Permission, PermissionType,
 };
 use quorate_model_etcd::{Name, answer};
 
 use crate::gate::Forbidden;
-use crate::ordered::may_in;
 use crate::outcome::{Done, Fault, Outcome};
 
 /// A call about the users and roles of a key space.
@@ -27,18 +26,20 @@ pub enum AuthCall {
 }
 
 impl AuthCall {
-    /// The calls are for an administrator: of the key space, by the role `root`, or of the cluster, by the right to
-    /// `ACL SETUSER`. As in etcd, any user may look at itself and at its own roles.
+    /// The calls are for an administrator. As in etcd, any user may look at itself and at its own roles.
     pub(crate) fn authorize(&self, user: &User, key_space: &Name) -> Result<(), Forbidden> {
         let is_own = match self {
             Self::User(name) => user.name() == name.as_bytes(),
             Self::Role(name) => user.roles().any(|role| role == name),
             _ => false,
         };
-        if user.is_root_of(key_space) || is_own && user.etcd_key_space() == Some(key_space) {
+        if user.administers(key_space) || is_own && user.etcd_key_space() == Some(key_space) {
             return Ok(());
         }
-        may_in(user, Space::Redis, "acl|setuser", [], None)
+        Err(Forbidden {
+            denial: Denial::Command,
+            object: b"acl|setuser".to_vec(),
+        })
     }
 
     /// Answers a call that changes nothing.
@@ -57,7 +58,9 @@ impl AuthCall {
         match self {
             Self::Users => done(AuthUserListResponse {
                 header: None,
-                users: (table.users_of(key_space))
+                users: table
+                    .users_of(key_space)
+                    .filter(|user| user.name() != DEFAULT)
                     .map(|user| String::from_utf8_lossy(user.name()).into_owned())
                     .collect(),
             }),

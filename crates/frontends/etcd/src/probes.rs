@@ -32,7 +32,16 @@ pub(crate) async fn metrics(connection: &Session, headers: &HeaderMap) -> Result
     let has_login = !matches!(session.caller.login, Login::None);
     let read = async {
         let session = session.logged_in().await?;
-        Ok::<_, Status>((cluster::state(&session).await?, session))
+        let state = match cluster::state(&session).await {
+            // This refusal shows that the password is right. A user of the key space needs no right to keys for its figures.
+            Err(status)
+                if status.code() == Code::PermissionDenied && session.user()?.etcd_key_space().is_some() =>
+            {
+                cluster::state(&session.as_node()).await
+            }
+            state => state,
+        };
+        Ok::<_, Status>((state?, session))
     };
     let node = &connection.server.node;
     match tokio::time::timeout(STATE_WAIT_MAX, read).await {

@@ -25,7 +25,7 @@ const PART: u32 = 1;
 /// The most remembered counts of a key space, and the most bytes of the keys of one.
 const COUNTS_MAX: usize = 256;
 const COUNT_KEY_BYTES_MAX: usize = 2 << 10;
-/// How often a read of the newest revision begins anew, because a compaction has passed it between two pages.
+/// How often a read [`restarts`].
 const RESTARTS_MAX: u32 = 3;
 
 struct Pages<'a> {
@@ -174,21 +174,22 @@ fn name_of(request: &RangeRequest) -> RangeAt {
     (request.revision, request.range_end.to_vec(), request.key.to_vec())
 }
 
+/// Whether a read of the newest revision begins anew after this failure, because a compaction has passed it between two pages.
+fn restarts(status: &Status, revision: i64, restarts_left: &mut u32) -> bool {
+    let restarts = errors::is(status, Error::Compacted) && revision <= 0 && *restarts_left > 0;
+    *restarts_left -= u32::from(restarts);
+    restarts
+}
+
 pub(crate) async fn unary(session: &Session, request: RangeRequest) -> Result<Reply, Status> {
-    let mut restarts = 0;
+    let mut restarts_left = RESTARTS_MAX;
     loop {
         let (mut pages, mut spool) = (Pages::new(session, request.clone())?, Spool::new(&session.budget));
         while pages.rest.is_some() {
             match pages.spool_next(&mut spool).await {
                 Ok(()) if pages.rest.is_none() => return Ok(spool.finish()?),
                 Ok(()) => {}
-                Err(status)
-                    if errors::is(&status, Error::Compacted)
-                        && request.revision <= 0
-                        && restarts < RESTARTS_MAX =>
-                {
-                    restarts += 1;
-                }
+                Err(status) if restarts(&status, request.revision, &mut restarts_left) => {}
                 Err(status) => return Err(status),
             }
         }
@@ -233,14 +234,24 @@ pub(crate) async fn hash(session: &Session, revision: i64) -> Result<(u32, Optio
         revision,
         ..RangeRequest::default()
     };
-    // etcdctl does not show a hash of 0, which an empty key space would get otherwise.
-    let (mut pages, mut hash) = (Pages::new(session, request)?, crc32c::crc32c(b"key"));
-    while pages.rest.is_some() {
-        for pair in pages.next().await? {
-            hash = crc32c::crc32c_append(hash, &prost::Message::encode_length_delimited_to_vec(&pair));
+    let mut restarts_left = RESTARTS_MAX;
+    loop {
+        // As in etcd, the hash of an empty key space is not 0, which JSON would leave out.
+        let (mut pages, mut hash) = (Pages::new(session, request.clone())?, crc32c::crc32c(b"key"));
+        while pages.rest.is_some() {
+            match pages.next().await {
+                Ok(pairs) => {
+                    let encoded = pairs.iter().map(prost::Message::encode_length_delimited_to_vec);
+                    hash = encoded.fold(hash, |hash, pair| crc32c::crc32c_append(hash, &pair));
+                    if pages.rest.is_none() {
+                        return Ok((hash, pages.summary.header));
+                    }
+                }
+                Err(status) if restarts(&status, revision, &mut restarts_left) => {}
+                Err(status) => return Err(status),
+            }
         }
     }
-    Ok((hash, pages.summary.header))
 }
 
 /// The first page of a range, for the front end's own small reads.

@@ -133,7 +133,7 @@ impl Session {
             Login::Certificate(name) => users.get(name.as_bytes()).filter(|user| user.accepts_certificate()).ok_or_else(|| {
                 Status::permission_denied(format!("quorate: the client certificate is for {name:?}, which is no enabled user; see ACL SETUSER"))
             }),
-            Login::None | Login::ThisNode => Some(users.default_user()).filter(|_| users.is_open_to_etcd()).ok_or_else(errors::no_login),
+            Login::None | Login::ThisNode => users.is_open_to_etcd().then(|| users.default_user()).ok_or_else(errors::no_login),
         };
         match user? {
             user if self.caller.origin.is_stranger

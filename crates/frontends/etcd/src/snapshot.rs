@@ -5,6 +5,7 @@
 //! temporary files first, and sent when it is whole.
 
 use std::io::{self, Read as _};
+use std::sync::Arc;
 
 use prost::Message;
 use quorate_api::Done;
@@ -18,8 +19,9 @@ use quorate_proto::{Answer, BackupStep, Token};
 use quorate_tikv::transport::blocking;
 use tonic::Status;
 
-use crate::errors::refusal;
+use crate::errors::{self, refusal};
 use crate::exchange::{Requests, Responses};
+use crate::node::Permit;
 use crate::session::Session;
 
 /// How often the reading begins, if its view is lost with a change of leader.
@@ -43,9 +45,9 @@ pub(crate) async fn serve(
         .call(Call::MayRead(vec![(vec![0].into(), vec![0].into())]))
         .await?;
     let prepare = async {
-        let turn = session.tenant.snapshots.acquire().await;
+        let turn: Permit = Arc::new(Arc::clone(&session.tenant.snapshots).acquire_owned().await);
         let _building = session.server.snapshots.acquire().await;
-        build(session).await.map(|built| (turn, built))
+        build(session, &turn).await.map(|built| (turn, built))
     };
     let (_turn, (revision, mut contents)) = tokio::select! {
         prepared = prepare => prepared?,
@@ -76,9 +78,11 @@ pub(crate) async fn serve(
 }
 
 /// The file, and its revision.
-async fn build(session: &Session) -> Result<(i64, Contents), Status> {
+async fn build(session: &Session, turn: &Permit) -> Result<(i64, Contents), Status> {
     for _ in 0..ATTEMPTS {
-        let view = View::open(session).await?;
+        // A task of its own gets the answer even if the client hangs up first, and so can close the view.
+        let opening = tokio::spawn(View::open(session.clone(), Arc::clone(turn)));
+        let view = opening.await.map_err(|_| errors::stopping())??;
         // A view goes by the name alone, so it could be that of a later key space. This read is refused then.
         session.read_linearizable::<State>(Read::State(Empty {})).await?;
         if let Some((revision, writer)) = view.read().await? {
@@ -89,14 +93,17 @@ async fn build(session: &Session) -> Result<(i64, Contents), Status> {
     Err(Status::unavailable("etcdserver: leader changed"))
 }
 
-/// An open view. It is closed when this is dropped, also by a cancelled call, because a shard has only a few.
+/// An open view. It is closed when this is dropped, also by a cancelled call, because a shard has only a few, and
+/// backups need them too.
 struct View {
     session: Session,
     number: i64,
+    /// The tenant's turn lasts until the view is closed.
+    turn: Permit,
 }
 
 impl View {
-    async fn open(session: &Session) -> Result<Self, Status> {
+    async fn open(session: Session, turn: Permit) -> Result<Self, Status> {
         let number = match session.call_majority(Call::View(BackupStep::Open)).await? {
             Done::Answer(Answer::Reply(reply)) => reply.tokens().nth(1),
             _ => None,
@@ -104,8 +111,11 @@ impl View {
         let Some(Token::Int(number)) = number else {
             return Err(refusal(Error::Malformed));
         };
-        let session = session.clone();
-        Ok(Self { session, number })
+        Ok(Self {
+            session,
+            number,
+            turn,
+        })
     }
 
     /// The revision, and a writer that has all leases and keys. `None` if the view is lost.
@@ -143,7 +153,11 @@ impl Drop for View {
         let (node, close) = (self.session.as_node(), BackupStep::Close { view: self.number });
         // Without a runtime the node is stopping. If the call fails, the view ends after a timeout.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { node.call(Call::View(close)).await });
+            let turn = Arc::clone(&self.turn);
+            runtime.spawn(async move {
+                _ = node.call(Call::View(close)).await;
+                drop(turn);
+            });
         }
     }
 }

@@ -78,8 +78,8 @@ pub(crate) struct Tenant {
     counts: Mutex<BTreeMap<RangeAt, i64>>,
     pub(crate) memory: Arc<Usage>,
     pub(crate) translations: Semaphore,
-    /// One snapshot file at a time takes space on the disk, until it is sent.
-    pub(crate) snapshots: Semaphore,
+    /// One snapshot at a time has a view of the shard, and takes space on the disk until it is sent.
+    pub(crate) snapshots: Arc<Semaphore>,
     pub(crate) watches: Arc<Share>,
     pub(crate) connections: Arc<Share>,
     /// The calls that have a place or compete for one. They are at most half of the shared places.
@@ -107,7 +107,7 @@ impl Tenant {
             counts: Mutex::default(),
             memory: Arc::default(),
             translations: Semaphore::new(TRANSLATIONS),
-            snapshots: Semaphore::new(1),
+            snapshots: Arc::new(Semaphore::new(1)),
             watches: share(&shared.watches),
             connections: share(&shared.connections),
             admitted_calls: Arc::new(Semaphore::new(shared.calls_max / 2)),

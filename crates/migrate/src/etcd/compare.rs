@@ -79,7 +79,7 @@ impl Sides<'_> {
             }
         }
         // With a prefix, the etcd also counts the changes of all other keys.
-        if revisions[0] != revisions[1] && self.prefix.is_empty() {
+        if revisions[0] != revisions[1] && self.prefixes.is_all() {
             tell(Difference::Revision(revisions));
         }
         Ok(Compared {
@@ -150,10 +150,13 @@ impl<'a> Walk<'a> {
         target: &mut Target,
     ) -> Result<Option<(Bytes, Mismatch)>, Stop> {
         loop {
-            self.ours
-                .fill(|key, revision| target.range(self.sides.range_from(key, revision)))?;
+            self.ours.fill(|key, revision| {
+                self.sides
+                    .prefixes
+                    .page(&key, revision, |range| target.range(range))
+            })?;
             self.theirs.fill(|key, revision| {
-                source.page(key, revision).inspect(|page| {
+                source.page(&key, revision).inspect(|page| {
                     if !self.is_repeated {
                         source.note_progress();
                     }

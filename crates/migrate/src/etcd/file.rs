@@ -8,14 +8,14 @@ use std::collections::VecDeque;
 use std::path::Path;
 
 use quorate_etcd_snapshot::Snapshot;
-use quorate_model_etcd::messages::etcd::Empty;
+use quorate_model_etcd::messages::etcd::{Empty, KeyValue};
 use quorate_model_etcd::messages::inner::{BackupPage, Lease, RestoreStep, State};
 use quorate_model_etcd::{Error, TTL_MIN, Write, granted_ttl};
 
+use super::Sides;
 use super::import::{Imported, STEP_BYTES, STEP_ITEMS, take_step};
 use super::preview::Preview;
 use super::target::Target;
-use super::{Sides, users};
 use crate::failure::Failure;
 use crate::observer::Progress;
 
@@ -28,17 +28,18 @@ impl Sides<'_> {
         self.observer
             .progress(Progress::default(), "reading the snapshot".to_owned());
         let mut snapshot =
-            Snapshot::open(path, &self.prefix, &std::env::temp_dir()).map_err(unreadable(path))?;
+            Snapshot::open(path, self.prefixes.common(), &std::env::temp_dir()).map_err(unreadable(path))?;
         if !snapshot.has_checksum() {
             self.observer
-                .note("the file has no checksum, so damage inside a key or a value would go unnoticed");
+                .note("the file has no checksum, so damage inside a key or a value would go unnoticed. If it is a member's own, it may \
+                 lack the last writes unless that etcd was stopped cleanly");
         }
         let mut preview = Preview {
             revision: snapshot.revision,
             ..Preview::default()
         };
         for pair in snapshot.pairs() {
-            preview.add(pair.map_err(unreadable(path))?, &self.prefix);
+            preview.add(pair.map_err(unreadable(path))?, &self.prefixes);
         }
         Ok((snapshot, preview))
     }
@@ -49,7 +50,7 @@ impl Sides<'_> {
     /// If it is not a whole snapshot of etcd.
     pub fn preview_file(&self, path: &Path) -> Result<Preview, Failure> {
         let (snapshot, mut preview) = self.read_file(path)?;
-        preview.logins = self.planned(&snapshot.auth);
+        preview.logins = self.plan_users(&snapshot.auth);
         Ok(preview)
     }
 
@@ -62,6 +63,7 @@ impl Sides<'_> {
         let mut target = Target::connect(self)?;
         check_target(&target, replaces)?;
         let (mut snapshot, mut preview) = self.read_file(path)?;
+        self.check_prefixes(preview.keys > 0)?;
         if let Some(reason) = preview.reasons.first() {
             return Err(Failure::new(format!(
                 "{reason}; nothing was written, and --dry-run lists such keys"
@@ -82,12 +84,11 @@ impl Sides<'_> {
                 self.name
             )));
         }
-        let logins = (self.wants(&snapshot.auth))
-            .then(|| users::bring(&snapshot.auth, &self.prefix, &mut target))
-            .transpose()?;
+        let logins = self.bring_users(&snapshot.auth, &mut target)?;
 
         let step = RestoreStep {
             restore: target.state.restore + 1,
+            run: target.run,
             ..RestoreStep::default()
         };
         // Each page sets the quota and the retention, which are to stay.
@@ -95,6 +96,7 @@ impl Sides<'_> {
             revision: snapshot.revision,
             quota_bytes,
             retention: target.state.retention.clone(),
+            run: target.run,
             ..BackupPage::default()
         };
         while restore_step(&mut target, &Write::Clear(step.clone()), &step)?.clear_from != b""[..] {}
@@ -108,7 +110,9 @@ impl Sides<'_> {
                 break;
             }
         }
-        let (mut pairs, mut done) = (snapshot.pairs().peekable(), 0);
+        let is_wanted =
+            |pair: &Result<KeyValue, _>| pair.iter().all(|pair| self.prefixes.of(&pair.key).is_some());
+        let (mut pairs, mut done) = (snapshot.pairs().filter(is_wanted).peekable(), 0);
         while pairs.peek().is_some() {
             let (mut page, mut bytes) = (empty.clone(), 0);
             while bytes < STEP_BYTES
@@ -153,7 +157,7 @@ impl Sides<'_> {
         let mut leases = VecDeque::new();
         for found in snapshot.leases() {
             let (id, ttl) = found?;
-            if preview.leases.remove(&id) || self.prefix.is_empty() && id != 0 {
+            if preview.leases.remove(&id) || self.prefixes.is_all() && id != 0 {
                 leases.push_back(lease(id, ttl));
             }
         }
@@ -175,7 +179,7 @@ fn check_target(target: &Target, replaces: bool) -> Result<(), Failure> {
 /// Sends a step, and makes sure that no other restore has begun meanwhile.
 fn restore_step(target: &mut Target, write: &Write, step: &RestoreStep) -> Result<State, Failure> {
     let state: State = target.write(write)?;
-    if state.restore != step.restore || state.import.is_some() {
+    if state.restore != step.restore || state.import.is_some() || state.is_restored_by_another(step.run) {
         return Err(target.refused(Error::OtherImport));
     }
     Ok(state)

@@ -25,7 +25,7 @@ use super::compare::Walk;
 use super::grpc::Responses;
 use super::source::{Source, Stop};
 use super::target::Target;
-use super::users::{self, Logins};
+use super::users::Logins;
 use super::{Sides, ZERO};
 use crate::failure::Failure;
 use crate::observer::Progress;
@@ -144,11 +144,10 @@ impl Importer<'_> {
                     needs_copy("the key space has an unfinished import of another etcd".to_owned()).into(),
                 );
             }
-            Some(last) if last.prefix != self.sides.prefix => {
-                let prefix = last.prefix.escape_ascii();
-                return Err(needs_copy(format!(
-                    "the key space has an unfinished import of the prefix \"{prefix}\""
-                ))
+            Some(last) if last.prefixes != self.sides.prefixes.stored() => {
+                return Err(needs_copy(
+                    "the key space has an unfinished import of other prefixes".to_owned(),
+                )
                 .into());
             }
             Some(_) => {
@@ -159,7 +158,7 @@ impl Importer<'_> {
             }
             None => self.source.revision()?,
         };
-        let is_whole = self.sides.prefix.is_empty();
+        let is_whole = self.sides.prefixes.is_all();
         self.watches = is_whole || self.stop.is_some() || revision == 0;
         if self.watches && !is_whole && !self.source.may_read_all()? {
             return Err(Failure::new(
@@ -167,6 +166,10 @@ impl Importer<'_> {
                  or stop the prefix's clients, and give --copy-again instead of --follow",
             )
             .into());
+        }
+        if !is_whole && revision > 0 {
+            self.sides
+                .check_prefixes(!self.source.page(&ZERO, revision)?.kvs.is_empty())?;
         }
         let auth = match self.sides.takes_users {
             Some(false) => Auth::default(),
@@ -177,7 +180,7 @@ impl Importer<'_> {
             source,
             revision,
             last_run,
-            prefix: self.sides.prefix.clone(),
+            prefixes: self.sides.prefixes.stored().to_vec(),
         });
         self.target.step(ImportStep {
             begin,
@@ -189,16 +192,14 @@ impl Importer<'_> {
             .state
             .import
             .iter()
-            .any(|import| import.prefix != self.sides.prefix)
+            .any(|import| import.prefixes != self.sides.prefixes.stored())
         {
             return Err(Failure::new(
                 "importing a prefix needs a cluster that has finished its upgrade to this release",
             )
             .into());
         }
-        if self.sides.wants(&auth) {
-            self.logins = Some(users::bring(&auth, &self.sides.prefix, &mut self.target)?);
-        }
+        self.logins = self.sides.bring_users(&auth, &mut self.target)?;
         // Each empty step deletes some more of what an earlier import has left.
         while !self.target.state.clear_from.is_empty() {
             self.target.step(ImportStep::default())?;
@@ -242,7 +243,7 @@ impl Importer<'_> {
                     .into());
                 }
                 // The watch may still have all events.
-                Err(Stop::Compacted) => self
+                Err(Stop::Compacted) if self.watches => self
                     .sides
                     .observer
                     .note("the source has compacted during the comparison, which begins anew"),
@@ -294,9 +295,7 @@ impl Importer<'_> {
             .as_ref()
             .filter(|import| !import.next_key.is_empty())
         {
-            let page = self
-                .source
-                .page(import.next_key.clone(), self.target.state.revision)?;
+            let page = self.source.page(&import.next_key, self.target.state.revision)?;
             let all = done.checked_add_signed(page.count);
             done += page.kvs.len() as u64;
             let mut left = VecDeque::from(page.kvs);
@@ -365,10 +364,10 @@ impl Importer<'_> {
         Ok(())
     }
 
-    /// Notes the time and the lease of a put. Empties an event that is not under the prefix.
+    /// Notes the time and the lease of a put. Empties an event that is not under the prefixes.
     fn note_event(&mut self, event: &mut Event) {
         let Some(pair) = &mut event.kv else { return };
-        if !pair.key.starts_with(&self.sides.prefix) {
+        if self.sides.prefixes.of(&pair.key).is_none() {
             *pair = KeyValue {
                 mod_revision: pair.mod_revision,
                 ..KeyValue::default()
@@ -398,7 +397,7 @@ impl Importer<'_> {
             }
             if self.stop.is_none() {
                 if self.source_revision()? > self.revision() {
-                    self.sides.observer.note(match self.sides.prefix.is_empty() {
+                    self.sides.observer.note(match self.sides.prefixes.is_all() {
                         true => "the source is being written to, and later changes are not imported; see --follow",
                         false => "the source has taken later writes, perhaps only under other prefixes; `quorate compare` can tell",
                     });
@@ -418,7 +417,10 @@ impl Importer<'_> {
             .target
             .range(RangeRequest {
                 count_only: true,
-                ..self.sides.range_from(ZERO, revision)
+                key: ZERO,
+                range_end: ZERO,
+                revision,
+                ..RangeRequest::default()
             })?
             .count
             .cast_unsigned();

@@ -7,6 +7,7 @@
 //! | `source` | reads etcd's keys, events and leases, and reconnects |
 //! | `target` | reads the key space, and sends it the steps of an import |
 //! | `import` | copies, follows and cuts over |
+//! | `prefixes` | says which keys count |
 //! | `file` | imports a snapshot file |
 //! | `users` | brings users and roles |
 //! | `preview` | makes a dry run |
@@ -16,6 +17,7 @@ mod compare;
 mod file;
 mod grpc;
 mod import;
+mod prefixes;
 mod preview;
 mod source;
 mod target;
@@ -25,16 +27,17 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use quorate_client::Endpoint;
-use quorate_etcd_snapshot::Auth;
-use quorate_model_etcd::messages::etcd::{KeyValue, RangeRequest};
-use quorate_model_etcd::{Keys, Name};
+use quorate_model_etcd::Name;
+use quorate_model_etcd::messages::etcd::KeyValue;
 
 pub use self::compare::{Difference, Mismatch};
 pub use self::import::Imported;
+pub use self::prefixes::Prefixes;
 pub use self::preview::Preview;
 pub use self::target::usage;
 pub use self::users::Logins;
 use crate::cluster::Nodes;
+use crate::failure::Failure;
 use crate::observer::Observer;
 pub use quorate_etcd_snapshot::is_snapshot;
 
@@ -49,8 +52,8 @@ pub struct Sides<'a> {
     pub nodes: Nodes,
     /// The key space.
     pub name: Name,
-    /// Only the etcd's keys with this prefix count.
-    pub prefix: Bytes,
+    /// Only the etcd's keys with these prefixes count.
+    pub prefixes: Prefixes,
     /// Whether an import brings the users and roles. With `None` it does not, and says so if there are any.
     pub takes_users: Option<bool>,
     /// The most keys a second that are read from the etcd. Its events are not limited.
@@ -60,30 +63,19 @@ pub struct Sides<'a> {
 }
 
 impl Sides<'_> {
-    /// The keys with the prefix, from one on, at a revision.
-    fn range_from(&self, key: Bytes, revision: i64) -> RangeRequest {
-        let [start, range_end] = Keys::with_prefix(&self.prefix).map(Bytes::from);
-        RangeRequest {
-            key: key.max(start),
-            range_end,
-            revision,
-            ..RangeRequest::default()
+    /// Prefixes without any key are most likely mistyped, and their import would use up the key space.
+    fn check_prefixes(&self, has_keys: bool) -> Result<(), Failure> {
+        match has_keys || self.prefixes.is_all() {
+            true => Ok(()),
+            false => Err(Failure::new(
+                "no key has that prefix; nothing was written. --dry-run without --etcd-prefix lists the prefixes",
+            )),
         }
     }
 
     /// With a prefix, only the leases of its keys are imported. So their ids are noted as the keys pass.
     fn lease_to_note(&self, pair: &KeyValue) -> Option<i64> {
-        Some(pair.lease).filter(|id| *id != 0 && !self.prefix.is_empty())
-    }
-
-    /// Whether these users and roles are to be brought.
-    fn wants(&self, auth: &Auth) -> bool {
-        if self.takes_users.is_none() && (auth.is_enabled || !auth.users.is_empty()) {
-            self.observer.note(
-                "the etcd has users, which are not copied without --users; whoever has the key space here can use all its keys",
-            );
-        }
-        self.takes_users == Some(true)
+        Some(pair.lease).filter(|id| *id != 0 && !self.prefixes.is_all())
     }
 }
 

@@ -3,21 +3,19 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_acl::Table;
-use quorate_etcd_snapshot::Auth;
 use quorate_model_etcd::messages::etcd::KeyValue;
 use quorate_model_etcd::messages::inner::{BackupPage, PrefixUsage, State};
 use quorate_model_etcd::{Usage, check_page, prefix_of};
 
 use super::source::{Source, retry};
-use super::users::{self, Logins};
-use super::{Sides, ZERO, key_after};
+use super::users::Logins;
+use super::{Prefixes, Sides, ZERO, key_after};
 use crate::failure::Failure;
 
 /// The most refused keys that are named.
 const NAMED_MAX: usize = 20;
 
-/// What an etcd or a snapshot file has under the prefix.
+/// What an etcd or a snapshot file has under the prefixes.
 #[derive(Default)]
 pub struct Preview {
     /// The revision at which it was read.
@@ -34,12 +32,15 @@ pub struct Preview {
     pub refused: u64,
     /// The first of them, each with the reason.
     pub reasons: Vec<String>,
-    /// What would become of the users and roles in a cluster that has none of them, if they are wanted.
+    /// What would become of the users and roles, if they are wanted.
     pub logins: Option<Logins>,
 }
 
 impl Preview {
-    pub(super) fn add(&mut self, pair: KeyValue, within: &[u8]) {
+    pub(super) fn add(&mut self, pair: KeyValue, prefixes: &Prefixes) {
+        let Some(within) = prefixes.of(&pair.key) else {
+            return;
+        };
         let (key, bytes) = (pair.key.clone(), (pair.key.len() + pair.value.len()) as u64);
         (self.keys, self.bytes) = (self.keys + 1, self.bytes + bytes);
         self.leases.extend(Some(pair.lease).filter(|id| *id != 0));
@@ -83,19 +84,14 @@ impl Sides<'_> {
         };
         let mut next = Some(ZERO);
         while let Some(key) = next {
-            let page = retry(&mut source, |source| source.page(key.clone(), preview.revision))?;
+            let page = retry(&mut source, |source| source.page(&key, preview.revision))?;
             source.note_progress();
             next = page.kvs.last().filter(|_| page.more).map(key_after);
             page.kvs
                 .into_iter()
-                .for_each(|pair| preview.add(pair, &self.prefix));
+                .for_each(|pair| preview.add(pair, &self.prefixes));
         }
-        preview.logins = self.planned(&retry(&mut source, |source| source.auth())?);
+        preview.logins = self.plan_users(&retry(&mut source, |source| source.auth())?);
         Ok(preview)
-    }
-
-    pub(super) fn planned(&self, auth: &Auth) -> Option<Logins> {
-        self.wants(auth)
-            .then(|| users::plan(auth, &self.prefix, &self.name, &Table::default()).1)
     }
 }

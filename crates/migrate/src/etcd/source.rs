@@ -105,7 +105,7 @@ pub(super) fn retry<T>(
 /// A linearizable read that only shows the revision. It needs no right beyond the prefix.
 async fn read_header(sides: &Sides<'_>, connection: &Connection) -> Result<ResponseHeader, Status> {
     let request = RangeRequest {
-        key: sides.prefix.clone().max(ZERO),
+        key: sides.prefixes.first().clone().max(ZERO),
         count_only: true,
         ..RangeRequest::default()
     };
@@ -197,15 +197,20 @@ impl<'a> Source<'a> {
             .revision)
     }
 
-    /// Some keys from one on. The response counts all of them.
-    pub(super) fn page(&mut self, key: Bytes, revision: i64) -> Result<RangeResponse, Stop> {
+    /// Some keys from one on; see [`Prefixes::page`](super::Prefixes::page).
+    pub(super) fn page(&mut self, key: &Bytes, revision: i64) -> Result<RangeResponse, Stop> {
+        let sides = self.sides;
+        sides.prefixes.page(key, revision, |range| self.first_page(range))
+    }
+
+    fn first_page(&mut self, range: RangeRequest) -> Result<RangeResponse, Stop> {
         let most = self
             .sides
             .rate
             .map_or(i64::MAX, |rate| i64::from(rate.get().div_ceil(10)));
         let request = RangeRequest {
             limit: self.page_keys.min(most),
-            ..self.sides.range_from(key, revision)
+            ..range
         };
         let page: RangeResponse = self
             .runtime
@@ -343,7 +348,7 @@ impl<'a> Source<'a> {
         self.runtime.block_on(async {
             // A member lists the leases that it has applied, so it must catch up first.
             read_header(self.sides, &self.connection).await?;
-            let listed = match self.sides.prefix.is_empty() {
+            let listed = match self.sides.prefixes.is_all() {
                 true => {
                     (self
                         .connection

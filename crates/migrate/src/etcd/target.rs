@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_acl::Table;
+use quorate_acl::{Table, User};
 use quorate_client::resp::Reply;
 use quorate_model_etcd::messages::etcd::{Empty, RangeRequest, RangeResponse};
 use quorate_model_etcd::messages::inner::{
@@ -20,12 +20,12 @@ use crate::cluster::{Cluster, Nodes};
 use crate::failure::Failure;
 
 pub(super) struct Target {
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     pub(super) name: Name,
     /// The key space's state after the last step.
     pub(super) state: State,
     /// A random number by which the key space tells this process's steps from those of another import.
-    run: u64,
+    pub(super) run: u64,
     steps: u64,
 }
 
@@ -121,25 +121,6 @@ impl Target {
             .map_err(|error| self.refused(error))
     }
 
-    /// Sends a subcommand of `QUORATE USERS`.
-    fn ask_about_users(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, Failure> {
-        let words = [&[&b"QUORATE"[..], b"USERS"], words].concat();
-        self.cluster.retry(|link| match link.ask(&words)? {
-            Reply::Bulk(answer) => Ok(answer),
-            other => Err(link.unexpected("QUORATE USERS", &other)),
-        })
-    }
-
-    pub(super) fn users(&mut self) -> Result<Table, Failure> {
-        let table = Table::default().decode_next(&self.ask_about_users(&[b"DUMP"])?);
-        table.ok_or_else(|| Failure::new("the cluster's users are of a newer release"))
-    }
-
-    /// Adds those of the users and roles that the cluster lacks. They have no passwords, so they need no salt.
-    pub(super) fn add_users(&mut self, users: &Table) -> Result<(), Failure> {
-        self.ask_about_users(&[b"ADD", &users.dump(0)]).map(drop)
-    }
-
     /// The first page of a range.
     pub(super) fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Failure> {
         let query = RangeQuery {
@@ -192,4 +173,34 @@ impl Target {
         self.state = state.map_err(|error| self.refused(error))?;
         Ok(())
     }
+}
+
+/// Sends a subcommand of `QUORATE USERS`.
+fn ask_about_users(cluster: &mut Cluster, words: &[&[u8]]) -> Result<Vec<u8>, Failure> {
+    let words = [&[&b"QUORATE"[..], b"USERS"], words].concat();
+    cluster.retry(|link| match link.ask(&words)? {
+        Reply::Bulk(answer) => Ok(answer),
+        other => Err(link.unexpected("QUORATE USERS", &other)),
+    })
+}
+
+pub(super) fn users(cluster: &mut Cluster) -> Result<Table, Failure> {
+    let table = Table::default().decode_next(&ask_about_users(cluster, &[b"DUMP"])?);
+    table.ok_or_else(|| Failure::new("the cluster's users are of a newer release"))
+}
+
+/// Adds those of the users and roles that the cluster lacks. They have no passwords, so they need no salt.
+pub(super) fn add_users(cluster: &mut Cluster, users: &Table) -> Result<(), Failure> {
+    ask_about_users(cluster, &[b"ADD", &users.dump(0)]).map(drop)
+}
+
+/// Gives the cluster's user of the same name this one's roles too.
+pub(super) fn grant_roles(cluster: &mut Cluster, user: &User) -> Result<(), Failure> {
+    let rules = Vec::from_iter(user.roles().map(|role| format!("role={role}")));
+    let mut words = vec![&b"ACL"[..], b"SETUSER", user.name()];
+    words.extend(rules.iter().map(String::as_bytes));
+    cluster.retry(|link| match link.ask(&words)? {
+        Reply::Simple(_) => Ok(()),
+        other => Err(link.unexpected("ACL SETUSER", &other)),
+    })
 }

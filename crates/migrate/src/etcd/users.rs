@@ -3,14 +3,15 @@
 //! The users are bound to that key space, and have no passwords. etcd keeps only bcrypt hashes, which Quorate cannot check a
 //! login against, and a running etcd does not even hand those out.
 
-use bytes::Bytes;
 use quorate_acl::{AuthChange, ROOT, Table};
 use quorate_etcd_snapshot::Auth;
-use quorate_model_etcd::messages::etcd::Permission;
-use quorate_model_etcd::{Keys, Name};
+use quorate_model_etcd::Name;
 use serde::Serialize;
 
-use super::target::Target;
+use super::Sides;
+use super::prefixes::Prefixes;
+use super::target::{self, Target};
+use crate::cluster::Cluster;
 use crate::failure::Failure;
 
 /// What becomes of an etcd's users and roles. `--json` shows these fields.
@@ -18,34 +19,18 @@ use crate::failure::Failure;
 pub struct Logins {
     /// The roles that are brought.
     pub roles: Vec<String>,
-    /// The users that are brought.
+    /// The users that are brought. One that the key space has already only gains the roles.
     pub users: Vec<String>,
     /// Those of them that have, or may have, a password in etcd.
     pub need_passwords: Vec<String>,
-    /// The users and roles that the key space has already. They stay as they are.
+    /// Those of them that the key space had already, and that are `off`.
+    pub disabled: Vec<String>,
+    /// The roles that the key space has already, with other permissions. They stay as they are.
     pub kept: Vec<String>,
+    /// The users that also have rights outside the prefixes, each with the first key of one such permission.
+    pub reach_further: Vec<String>,
     /// What cannot be brought, and why.
     pub left_out: Vec<String>,
-}
-
-/// The part of a permission that is under a prefix.
-fn within(permission: &Permission, prefix: &[u8]) -> Option<Permission> {
-    let [start, end] = Keys::with_prefix(prefix).map(Bytes::from);
-    let range_end = match (
-        Keys::of(&permission.key, &permission.range_end),
-        Keys::of(&start, &end),
-    ) {
-        (Keys::One(key), _) => return key.starts_with(prefix).then(|| permission.clone()),
-        (Keys::From(_), _) => end,
-        (_, Keys::From(_)) => permission.range_end.clone(),
-        _ => end.min(permission.range_end.clone()),
-    };
-    let key = start.max(permission.key.clone());
-    Keys::of(&key, &range_end).contains(&key).then_some(Permission {
-        perm_type: permission.perm_type,
-        key,
-        range_end,
-    })
 }
 
 /// Makes the changes together, or none of them.
@@ -53,7 +38,7 @@ fn change(table: &mut Table, name: &Name, calls: Vec<AuthChange>) -> Result<(), 
     let mut changed = table.clone();
     for call in calls {
         let change = call
-            .within(name)
+            .within(name, changed.default_user())
             .and_then(|change| changed.changed(&change, 1, 0));
         changed = change.map_err(|error| error.reason().trim_start_matches("quorate: ").to_owned())?;
     }
@@ -63,19 +48,19 @@ fn change(table: &mut Table, name: &Name, calls: Vec<AuthChange>) -> Result<(), 
 
 /// The users and roles that the key space `name` is to get, in a cluster that has those of `existing`.
 ///
-/// With a prefix, these are the roles that reach under it, cut down to that part, and their users. The role `root` is about the
+/// With prefixes, these are the roles that reach under them, cut down to that part, and their users. The role `root` is about the
 /// whole etcd, so it does not count then.
-pub(super) fn plan(auth: &Auth, prefix: &[u8], name: &Name, existing: &Table) -> (Table, Logins) {
+fn plan(auth: &Auth, prefixes: &Prefixes, name: &Name, existing: &Table) -> (Table, Logins) {
     let (mut table, mut logins) = (Table::default(), Logins::default());
     for role in auth
         .roles
         .iter()
-        .filter(|role| prefix.is_empty() || role.name != ROOT)
+        .filter(|role| prefixes.is_all() || role.name != ROOT)
     {
-        let permissions = role.permissions.iter().filter_map(|it| within(it, prefix));
+        let permissions = role.permissions.iter().flat_map(|it| prefixes.parts(it));
         let mut calls = vec![AuthChange::AddRole(role.name.clone())];
         calls.extend(permissions.map(|it| AuthChange::GrantPermission(role.name.clone(), it)));
-        if calls.len() == 1 && !prefix.is_empty() {
+        if calls.len() == 1 && !prefixes.is_all() {
             continue;
         }
         match change(&mut table, name, calls) {
@@ -85,27 +70,33 @@ pub(super) fn plan(auth: &Auth, prefix: &[u8], name: &Name, existing: &Table) ->
                     .role(name, &role.name)
                     .is_ok_and(|has| table.role(name, &role.name) != Ok(has)) =>
             {
-                logins.kept.push(format!("role {}", role.name));
+                logins.kept.push(role.name.clone());
             }
             Ok(()) => logins.roles.push(role.name.clone()),
         }
     }
     for user in &auth.users {
         let is_brought =
-            |role: &&String| table.role(name, role).is_ok() || *role == ROOT && prefix.is_empty();
+            |role: &&String| table.role(name, role).is_ok() || *role == ROOT && prefixes.is_all();
         let roles = Vec::from_iter(user.roles.iter().filter(is_brought).cloned());
-        if roles.is_empty() && !prefix.is_empty() {
+        if roles.is_empty() && !prefixes.is_all() {
             continue;
         }
-        // A repeated import finds its own users, and reports them as the first one did.
+        let own = auth.roles.iter().filter(|role| user.roles.contains(&role.name));
+        let mut permissions = own
+            .flat_map(|role| &role.permissions)
+            .filter(|_| !prefixes.is_all());
+        if let Some(cut) = permissions.find(|it| prefixes.parts(it).next().as_ref() != Some(it)) {
+            logins
+                .reach_further
+                .push(format!("{} (from {})", user.name, cut.key.escape_ascii()));
+        }
         let known = existing.user_of(name, &user.name).ok();
-        if known.is_some_and(|known| {
-            known.passwords() != Some(0) || !roles.iter().all(|role| known.roles().any(|has| has == role))
-        }) {
-            logins.kept.push(format!("user {}", user.name));
-            continue;
-        } else if known.is_none() && existing.get(user.name.as_bytes()).is_some() {
-            let why = "the cluster has a user of that name outside this key space";
+        if known.is_none() && existing.get(user.name.as_bytes()).is_some() {
+            let rules = String::from_iter(roles.iter().map(|role| format!(" role={role}")));
+            let why = format!(
+                "the cluster has that name outside this key space; give its client a second login: ACL SETUSER NAME on etcd={name}{rules}"
+            );
             logins.left_out.push(format!("user {:?}: {why}", user.name));
             continue;
         }
@@ -120,58 +111,70 @@ pub(super) fn plan(auth: &Auth, prefix: &[u8], name: &Name, existing: &Table) ->
             continue;
         }
         logins.users.push(user.name.clone());
-        logins
-            .need_passwords
-            .extend(user.has_password.then(|| user.name.clone()));
+        if user.has_password && known.is_none_or(|known| known.passwords() == Some(0)) {
+            logins.need_passwords.push(user.name.clone());
+        }
+        if known.is_some_and(|known| !known.accepts_certificate()) {
+            logins.disabled.push(user.name.clone());
+        }
     }
     (table, logins)
 }
 
-/// Adds the users and roles to the cluster, in one change.
-pub(super) fn bring(auth: &Auth, prefix: &[u8], target: &mut Target) -> Result<Logins, Failure> {
-    if auth.users.is_empty() && auth.roles.is_empty() {
-        return Ok(Logins::default());
-    }
-    let advised = |failure: Failure| Failure {
-        message: format!(
-            "etcd's users and roles cannot be added: {}; --no-users leaves them out",
-            failure.message
-        ),
-        ..failure
-    };
-    let existing = target.users().map_err(advised)?;
-    let (table, logins) = plan(auth, prefix, &target.name, &existing);
-    target.add_users(&table).map_err(advised)?;
-    Ok(logins)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_permission_is_cut_down_to_the_prefix() {
-        let permission = |[key, range_end]: [&'static str; 2]| Permission {
-            perm_type: 1,
-            key: key.into(),
-            range_end: range_end.into(),
-        };
-        for (granted, prefix, kept) in [
-            (["/a/x", ""], "/a/", Some(["/a/x", ""])),
-            (["/b/x", ""], "/a/", None),
-            (["\0", "\0"], "/a/", Some(["/a/", "/a0"])),
-            (["/", "/a/m"], "/a/", Some(["/a/", "/a/m"])),
-            (["/a/m", "/z"], "/a/", Some(["/a/m", "/a0"])),
-            (["/a0", "\0"], "/a/", None),
-            (["/", "/a/"], "/a/", None),
-            (["", "\0"], "", Some(["\0", "\0"])),
-            (["/a", "/b"], "", Some(["/a", "/b"])),
-        ] {
-            assert_eq!(
-                within(&permission(granted), prefix.as_bytes()),
-                kept.map(permission),
-                "{granted:?}"
+impl Sides<'_> {
+    /// Whether these users and roles are to be brought.
+    fn wants(&self, auth: &Auth) -> bool {
+        if self.takes_users.is_none() && (auth.is_enabled || !auth.users.is_empty()) {
+            self.observer.note(
+                "the etcd has users, which are not copied without --users; whoever has the key space here can use all its keys",
             );
         }
+        self.takes_users == Some(true)
+    }
+
+    /// What an import would do with the users and roles, if they are wanted. It needs no cluster, but asks one that answers.
+    pub(super) fn plan_users(&self, auth: &Auth) -> Option<Logins> {
+        if !self.wants(auth) {
+            return None;
+        }
+        let existing = Cluster::connect(&self.nodes).and_then(|mut cluster| target::users(&mut cluster));
+        let existing = existing.unwrap_or_else(|failure| {
+            let cause = failure.message;
+            self.observer.note(&format!(
+                "names of users that the cluster has already are not checked: {cause}"
+            ));
+            Table::default()
+        });
+        Some(plan(auth, &self.prefixes, &self.name, &existing).1)
+    }
+
+    /// Adds the users and roles to the cluster in one change, if they are wanted.
+    pub(super) fn bring_users(&self, auth: &Auth, target: &mut Target) -> Result<Option<Logins>, Failure> {
+        if !self.wants(auth) {
+            return Ok(None);
+        } else if auth.users.is_empty() && auth.roles.is_empty() {
+            return Ok(Some(Logins::default()));
+        }
+        let advised = |failure: Failure| Failure {
+            message: format!(
+                "etcd's users and roles cannot be added: {}; --no-users leaves them out",
+                failure.message
+            ),
+            ..failure
+        };
+        let existing = target::users(&mut target.cluster).map_err(advised)?;
+        let (table, logins) = plan(auth, &self.prefixes, &self.name, &existing);
+        target::add_users(&mut target.cluster, &table).map_err(advised)?;
+        for user in table
+            .users_of(&self.name)
+            .filter(|user| existing.get(user.name()).is_some())
+        {
+            target::grant_roles(&mut target.cluster, user).map_err(advised)?;
+        }
+        // The report comes only after the cutover, which is too late to prepare for this.
+        for what in &logins.left_out {
+            self.observer.note(&format!("will leave out {what}"));
+        }
+        Ok(Some(logins))
     }
 }

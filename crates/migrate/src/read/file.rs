@@ -37,7 +37,7 @@ const MISTAKES: &[(&[u8], &str)] = &[
     (
         // The header of bbolt's first meta page, and its magic number.
         b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\xed\xda\x0c\xed",
-        "a snapshot of etcd, which is read only from a file of its own; give `quorate import` that file's name",
+        "a snapshot of etcd, for which a pipe needs --etcd-key-space, such as --etcd-key-space default",
     ),
 ];
 

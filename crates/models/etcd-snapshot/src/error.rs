@@ -12,7 +12,7 @@ pub enum Error {
     #[error("this is not a snapshot of etcd, but {0}; make one with `etcdctl snapshot save`")]
     NotASnapshot(&'static str),
     /// The file is compressed or an archive, in the format that the text names.
-    #[error("this is a {0} file; unpack it first, and name the snapshot that it contains")]
+    #[error("this file is packed with {0}; unpack it first, and name the snapshot that it contains")]
     Packed(&'static str),
     /// The end of the file is missing.
     #[error(

@@ -4,8 +4,8 @@
 //! the last change of each key remains. That also gives the right result if a compaction was under way, because
 //! etcd removes old changes oldest first. The snapshot's file is not needed after this pass.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs::File;
+use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -16,7 +16,7 @@ use ring::digest;
 
 use crate::bolt::read::{Database, Record};
 use crate::schema::{self, Change, StoredLease, StoredRole, StoredUser};
-use crate::sort::{Sorted, Sorter};
+use crate::sort::{Sorted, Sorter, in_temporary};
 use crate::{CHECKSUM_BYTES, Error, is_snapshot};
 
 /// A database is a multiple of this long. etcd's tools recognize a checksum by the remainder, too.
@@ -73,7 +73,7 @@ impl Snapshot {
     /// The whole file is checked, so that only I/O can fail later. The keys that begin with `prefix`, and all
     /// leases, are kept in anonymous files in the directory `temporary`.
     pub fn open(path: &Path, prefix: &[u8], temporary: &Path) -> Result<Self, Error> {
-        let file = open_regular_file(path)?;
+        let file = open_seekable(path, temporary)?;
         let length = file.metadata()?.len();
         let (mut database, has_checksum) = open_database(&file, length)?;
         let buckets = database.buckets()?;
@@ -239,20 +239,27 @@ fn text(name: &Bytes) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
-fn open_regular_file(path: &Path) -> Result<File, Error> {
-    // This comes first, because opening a pipe waits for a writer.
-    let kind = fs::metadata(path)?.file_type();
+/// The pages are read in any order, so what comes through a pipe is copied to a temporary file first.
+fn open_seekable(path: &Path, temporary: &Path) -> Result<File, Error> {
+    let mut file = File::open(path)?;
+    let kind = file.metadata()?.file_type();
     if kind.is_dir() {
-        Err(Error::NotASnapshot(
+        return Err(Error::NotASnapshot(
             "a directory (a member keeps its database in member/snap/db)",
-        ))
-    } else if !kind.is_file() {
-        Err(Error::NotASnapshot(
-            "a pipe, socket or device, where a regular file is needed",
-        ))
-    } else {
-        Ok(File::open(path)?)
+        ));
+    } else if kind.is_file() {
+        return Ok(file);
     }
+    // A source of other bytes may never end.
+    let mut first_bytes = Vec::new();
+    file.by_ref().take(SECTOR_BYTES).read_to_end(&mut first_bytes)?;
+    if !is_snapshot(&first_bytes) {
+        return Err(recognize(&first_bytes).unwrap_or(Error::NotASnapshot("a file of an unknown kind")));
+    }
+    let mut copy = tempfile::tempfile_in(temporary).map_err(|error| in_temporary(temporary, &error))?;
+    io::copy(&mut first_bytes.chain(file), &mut copy)?;
+    copy.rewind()?;
+    Ok(copy)
 }
 
 /// Checks the file's kind, length and checksum, and tells whether it has a checksum.

@@ -78,6 +78,14 @@ pub fn backup_page(
     Ok((page, next.map(Bytes::from)))
 }
 
+impl State {
+    /// Whether the restore that is under way is known to be that of another process than `run`.
+    #[must_use]
+    pub fn is_restored_by_another(&self, run: u64) -> bool {
+        self.restore_run != run && self.restore_run != 0 && run != 0
+    }
+}
+
 impl BackupPage {
     /// The page as a backup has it.
     #[must_use]
@@ -116,6 +124,7 @@ pub(crate) fn clear(
     if step.restore == state.restore + 1 {
         (state.restore, state.is_restoring, state.clear_from) = (step.restore, true, FIRST_ROW);
         (state.bytes, state.leases, state.import) = (0, 0, None);
+        state.restore_run = step.run;
     }
     if step.restore == state.restore && state.import.is_none() && !state.clear_from.is_empty() {
         clear_some_rows(txn, rows, state)?;
@@ -133,6 +142,8 @@ pub(crate) fn load(
     check_page(page)?;
     if !state.is_restoring || state.import.is_some() || !state.clear_from.is_empty() {
         return Err(Error::NotRestoring.into());
+    } else if state.is_restored_by_another(page.run) {
+        return Err(Error::OtherImport.into());
     }
     state.revision = state.revision.max(page.revision);
     state.quota_bytes = page.quota_bytes;
@@ -186,6 +197,7 @@ pub(crate) fn open(state: &mut State, step: &RestoreStep, stamp_ms: u64) -> Resu
     if !state.is_restoring
         || state.import.is_some()
         || step.restore != state.restore
+        || state.is_restored_by_another(step.run)
         || !state.clear_from.is_empty()
     {
         return Ok(state.clone());

@@ -148,7 +148,9 @@ pub fn is_for_leader(call: &OpaqueCall) -> bool {
 /// Whether a call may change keys: a transaction that writes, or the revocation or expiry of leases.
 #[must_use]
 pub fn may_make_revision(call: &OpaqueCall) -> bool {
-    matches!(call.kind & !(WITH_RANGES | WITH_ID), 1 | 6 | 7)
+    // The kind alone tells, so the data is left out.
+    let empty = Write::decode_parts(call.kind & !WITH_ID, Bytes::new());
+    matches!(empty, Some(Write::Txn(_) | Write::Revoke(_) | Write::Expire(_)))
 }
 
 /// The id of the key space that a call with this kind and data is for, if it names one.
@@ -175,12 +177,26 @@ fn call(name: &[u8], (kind, data): (u8, Bytes)) -> Box<OpaqueCall> {
 }
 
 impl Write {
+    /// Leaves out of a restore's step what replicas below this cluster version would not store. The key space then keeps all
+    /// its history, and does not notice a second restore that runs at the same time.
+    pub fn fit_to(&mut self, cluster_version: u16) {
+        match self {
+            _ if cluster_version >= Feature::EtcdAdministration.since() => {}
+            Self::Load(page) => (page.retention, page.run) = (None, 0),
+            Self::Clear(step) | Self::Open(step) => step.run = 0,
+            _ => {}
+        }
+    }
+
     /// The cluster version from which all replicas apply it alike.
     #[must_use]
     pub fn cluster_version(&self) -> u16 {
         let is_newer = match self {
             Self::SetRetention(_) | Self::Retain(_) => true,
-            Self::Import(step) => step.begin.as_ref().is_some_and(|begin| !begin.prefix.is_empty()),
+            Self::Import(step) => step
+                .begin
+                .as_ref()
+                .is_some_and(|begin| !begin.prefixes.is_empty()),
             _ => false,
         };
         if is_newer {

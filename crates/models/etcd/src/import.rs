@@ -107,7 +107,7 @@ fn begin(state: &mut State, from: &BeginImport) -> Result<Import, Error> {
     )?;
     if from.revision == 0 {
         return last
-            .filter(|last| last.source == from.source && last.prefix == from.prefix)
+            .filter(|last| last.source == from.source && last.prefixes == from.prefixes)
             .ok_or(Error::OtherImport);
     }
     *state = State {
@@ -123,7 +123,7 @@ fn begin(state: &mut State, from: &BeginImport) -> Result<Import, Error> {
     Ok(Import {
         source: from.source,
         next_key: Bytes::from_static(&[0]),
-        prefix: from.prefix.clone(),
+        prefixes: from.prefixes.clone(),
         ..Import::default()
     })
 }
@@ -139,7 +139,8 @@ fn replay(
     event: &Event,
 ) -> Result<u32, Stop> {
     let pair @ KeyValue { key, .. } = event.kv.as_ref().ok_or(Error::Malformed)?;
-    let is_imported = key.starts_with(&import.prefix);
+    let is_imported =
+        import.prefixes.is_empty() || import.prefixes.iter().any(|prefix| key.starts_with(prefix));
     if is_imported {
         check_pair(pair)?;
     }

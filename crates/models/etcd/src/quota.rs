@@ -24,9 +24,13 @@ impl State {
         Self::restored_bytes(self.bytes.saturating_sub(self.replaced_bytes), self.leases)
     }
 
-    /// Whether the key space has reached its quota.
+    /// Whether the key space has reached its quota, and may not give up history to make room.
     #[must_use]
     pub fn is_full(&self) -> bool {
+        self.has_reached_quota() && !self.must_make_room()
+    }
+
+    pub(crate) fn has_reached_quota(&self) -> bool {
         self.quota_bytes > 0 && self.used_bytes() >= self.quota_bytes
     }
 

@@ -15,8 +15,6 @@ use crate::rows::{EventId, Rows};
 
 /// The marks divide the age into so many parts. So history is kept for at most one such part too long.
 pub const MARKS_PER_AGE: u64 = 16;
-/// A full key space frees this fraction of its quota beyond what it must, so that not every write has to remove history.
-const SLACK_DIVISOR: u64 = 16;
 
 impl From<Retention> for StoredRetention {
     fn from(retention: Retention) -> Self {
@@ -54,8 +52,8 @@ impl State {
             && (of_cluster == Retention::Forever || self.retention.is_some())
     }
 
-    fn must_make_room(&self) -> bool {
-        self.is_full()
+    pub(crate) fn must_make_room(&self) -> bool {
+        self.has_reached_quota()
             && !self.is_restoring
             && self.effective_retention() != Retention::Forever
             && (self.has_garbage() || self.compacted < self.revision)
@@ -127,13 +125,13 @@ fn follow_marks(state: &mut State, marks: &mut Vec<Mark>, age_ms: u64, now_ms: u
     marks.first().map(end_ms).into_iter().chain(mark_ms).min()
 }
 
-/// Removes the oldest history of a full key space that has a retention. It follows each write in the same log entry, so the
-/// next write finds room however fast they come.
+/// Removes just enough of the oldest history of a key space that has a retention and has reached its quota. This follows each write in the
+/// same log entry, so it keeps up however fast they come. It may take several entries, and puts are accepted meanwhile.
 pub(crate) fn make_room(txn: &mut Txn<'_>, rows: &Rows, state: &mut State) -> Result<(), Stop> {
     if !state.must_make_room() {
         return Ok(());
     }
-    let mut excess = state.used_bytes() - state.quota_bytes + state.quota_bytes / SLACK_DIVISOR + 1;
+    let mut excess = state.used_bytes() - state.quota_bytes + 1;
     let (mut count, mut kept_from) = (0, state.revision);
     for found in rows.events(txn, state.sweep_cursor(), EventId::first_of(state.revision)) {
         let (id, change) = found?;

@@ -11,26 +11,28 @@ use quorate_storage::engine::View;
 use crate::error::{Error, Stop};
 use crate::keys::Keys;
 use crate::messages::inner::{PrefixUsage, State, UsagePage, UsageQuery};
+use crate::range::page_bytes;
 use crate::rows::{EventId, Rows};
 
 /// The first byte of a cursor says what follows: the next key, or the next event.
 const HEADS: u8 = 0;
 const EVENTS: u8 = 1;
-const PAGE_ROWS: usize = 2_048;
-const PAGE_KEY_BYTES: usize = 1 << 20;
+/// What a row counts towards the size of a page, besides its key.
+const ROW_BYTES: usize = 512;
 /// A longer prefix is cut off.
 const PREFIX_BYTES_MAX: usize = 256;
 /// With more prefixes than this, [`Usage`] keeps only the larger half apart.
 const PREFIXES_MAX: usize = 100_000;
 
 /// The prefix under which a key counts: `within`, and so many further parts of a path, each with its slash. A key with fewer
-/// parts counts by itself.
+/// parts counts under those that it has, and one with none by itself.
 #[must_use]
 pub fn prefix_of<'a>(key: &'a [u8], within: &[u8], depth: u32) -> &'a [u8] {
     // A slash at the very start ends no part.
-    let mut slashes = (within.len() + 1..key.len()).filter(|at| key[*at] == b'/');
+    let slashes = (within.len() + 1..key.len()).filter(|at| key[*at] == b'/');
     let end = slashes
-        .nth(depth.saturating_sub(1) as usize)
+        .take(depth.max(1) as usize)
+        .last()
         .map_or(key.len(), |at| at + 1);
     &key[..end.min(within.len() + PREFIX_BYTES_MAX)]
 }
@@ -89,11 +91,11 @@ pub(crate) fn page(
     state: &State,
     query: &UsageQuery,
 ) -> Result<UsagePage, Stop> {
-    let (mut usage, mut rows_read, mut key_bytes) = (Usage::default(), 0, 0);
+    let (mut usage, mut bytes) = (Usage::default(), 0);
     // Returns false, and counts nothing, if the page is full.
     let mut count = |key: &[u8], figures: PrefixUsage| {
-        (rows_read, key_bytes) = (rows_read + 1, key_bytes + key.len());
-        let has_room = rows_read <= PAGE_ROWS && key_bytes <= PAGE_KEY_BYTES;
+        let has_room = bytes < page_bytes();
+        bytes += ROW_BYTES + key.len();
         if has_room && figures.bytes() > 0 && key.starts_with(&query.prefix) {
             let prefix = Bytes::copy_from_slice(prefix_of(key, &query.prefix, query.depth));
             usage.add(PrefixUsage { prefix, ..figures });
@@ -163,7 +165,8 @@ mod tests {
                 "/registry/pods/default/",
             ),
             ("service/db/leader", "", 2, "service/db/"),
-            ("/a/b", "", 2, "/a/b"),
+            ("/a/b", "", 2, "/a/"),
+            ("/a/b", "/a/", 1, "/a/b"),
             ("flat", "flat", 1, "flat"),
         ] {
             assert_eq!(

@@ -134,7 +134,7 @@ impl Map {
                     depth,
                     cursor,
                 }))
-                .unwrap();
+                .expect("the key space is open");
             page.prefixes.into_iter().for_each(|sum| usage.add(sum));
             cursor = page.next;
             if cursor.is_empty() {
@@ -280,6 +280,7 @@ fn restore(map: &mut Map, restore: u64, pages: &[BackupPage]) {
     map.write::<State>(Write::Open(RestoreStep {
         restore,
         keeps_revision_short: restore > 1,
+        run: 0,
     }));
 }
 
@@ -310,6 +311,34 @@ fn a_restore_replaces_everything_and_repeats_no_revision() {
         ..Revoke::default()
     }));
     assert_eq!(map.range(all_at(0)).unwrap().response.unwrap().count, 1_500);
+}
+
+#[test]
+fn of_two_restores_at_once_only_one_loads_and_opens() {
+    let (mut source, mut map) = (Map::default(), Map::default());
+    source.apply(&put("a", "", 0));
+    let page = source.backup().pop().unwrap();
+    let step = |run| RestoreStep {
+        restore: 1,
+        run,
+        ..RestoreStep::default()
+    };
+    let load = |run| Write::Load(BackupPage { run, ..page.clone() });
+    assert!(
+        !map.write::<State>(Write::Clear(step(7)))
+            .is_restored_by_another(7)
+    );
+    assert!(
+        map.write::<State>(Write::Clear(step(8)))
+            .is_restored_by_another(8)
+    );
+    assert_eq!(
+        decode_answer::<Empty>(map.apply(&load(8))),
+        Err(Error::OtherImport)
+    );
+    assert!(map.write::<State>(Write::Open(step(8))).is_restoring);
+    map.write::<Empty>(load(7));
+    assert!(!map.write::<State>(Write::Open(step(7))).is_restoring);
 }
 
 #[test]
@@ -606,6 +635,39 @@ fn under_a_retention_history_gives_way_to_puts_the_oldest_first() {
     }
 }
 
+/// The oldest events are those of new keys, so it takes several entries until their removal frees anything.
+#[test]
+fn no_put_is_refused_while_a_long_history_is_being_given_up() {
+    let mut map = Map::default();
+    map.write::<State>(Write::SetQuota(Quota {
+        bytes: 1_000_000,
+        counts_overhead: false,
+    }));
+    map.set_retention(Some(Retention::Age(3_600_000)));
+    (0..20_000).for_each(|nth| _ = map.apply(&put(format!("{nth}"), "", 0)));
+    for _ in 0..50 {
+        map.write::<TxnResponse>(put("large", vec![0; 50_000], 0));
+        assert!(map.state().used_bytes() < 1_150_000);
+    }
+    assert!(map.state().used_bytes() < 1_000_000);
+}
+
+#[test]
+fn a_key_space_whose_live_keys_nearly_fill_it_keeps_the_history_that_fits() {
+    let mut map = Map::default();
+    map.write::<State>(Write::SetQuota(Quota {
+        bytes: 100_000,
+        counts_overhead: false,
+    }));
+    map.set_retention(Some(Retention::Age(3_600_000)));
+    map.apply(&put("live", vec![0; 97_000], 0));
+    for nth in 0..200 {
+        map.write::<TxnResponse>(put("k", vec![0; 99], 0));
+        let state = map.state();
+        assert!(nth < 30 || state.revision - state.compacted >= 27, "{state:?}");
+    }
+}
+
 #[test]
 fn the_usage_of_prefixes_tells_live_keys_from_history_over_many_pages() {
     let mut map = Map::default();
@@ -627,7 +689,7 @@ fn the_usage_of_prefixes_tells_live_keys_from_history_over_many_pages() {
     };
     assert_eq!(
         listed(b"", 2),
-        ["/a/x/ 3000 30000 0", "/b/y 1 10 29990", "/c 0 0 4"]
+        ["/a/x/ 3000 30000 0", "/b/ 1 10 29990", "/c 0 0 4"]
     );
     assert_eq!(listed(b"/b", 1), ["/b/y 1 10 29990"]);
 }
@@ -658,7 +720,7 @@ fn an_import_in_any_steps_has_the_history_since_its_copy_and_notices_a_gap() {
             source: 9,
             revision,
             last_run,
-            prefix: Bytes::new(),
+            prefixes: Vec::new(),
         }),
         ..nothing()
     };

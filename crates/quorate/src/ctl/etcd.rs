@@ -147,7 +147,7 @@ pub(super) fn run(target: &Target, command: Etcd, format: Format) -> Result<(), 
             } else {
                 "; its name is free once `quorate ctl etcd list` no longer shows it"
             };
-            let users = "; any users that are bound to it are off, until ACL SETUSER USER on";
+            let users = " with its roles; any users that are bound to it are off, until ACL SETUSER USER on";
             (name, "deleted", format!("{users}{advice}"))
         }
     };

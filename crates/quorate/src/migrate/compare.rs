@@ -150,7 +150,7 @@ fn with_etcd(args: &CompareArgs, members: Vec<Endpoint>, screen: &Screen) -> Res
         members,
         nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
         name: args.etcd.etcd_key_space.clone().unwrap_or_default(),
-        prefix: args.etcd.prefix(),
+        prefixes: args.etcd.prefixes(),
         takes_users: Some(false),
         rate: args.rate,
         observer: screen,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use quorate_client::{Credentials, Endpoint, Login, Tls};
-use quorate_migrate::etcd::{Difference, Imported, Logins, Mismatch, Preview, is_snapshot};
+use quorate_migrate::etcd::{Difference, Imported, Logins, Mismatch, Prefixes, Preview, is_snapshot};
 use quorate_model_etcd::Name;
 use quorate_text::{Url, host_and_port};
 use serde_json::{Value, json};
@@ -28,9 +28,9 @@ pub(super) struct EtcdArgs {
     /// The key space of the cluster [default: default]
     #[arg(long, help_heading = "etcd", value_name = "NAME", value_parser = parse_name)]
     pub(super) etcd_key_space: Option<Name>,
-    /// Take only the keys with this prefix, which they keep; an import also brings the roles for them, and their users
+    /// Take only the keys with this prefix, which they keep; an import also brings the roles for them, and their users. May be repeated
     #[arg(long, help_heading = "etcd", value_name = "PREFIX")]
-    etcd_prefix: Option<OsString>,
+    etcd_prefix: Vec<OsString>,
     /// Log in to etcd as this user, who must be allowed to read the keys
     #[arg(
         long,
@@ -54,18 +54,15 @@ pub(super) struct EtcdArgs {
 }
 
 impl EtcdArgs {
-    pub(super) fn prefix(&self) -> Bytes {
-        self.etcd_prefix
-            .clone()
-            .unwrap_or_default()
-            .into_encoded_bytes()
-            .into()
+    pub(super) fn prefixes(&self) -> Prefixes {
+        let bytes = |prefix: &OsString| Bytes::copy_from_slice(prefix.as_encoded_bytes());
+        Prefixes::new(self.etcd_prefix.iter().map(bytes).collect())
     }
 
     /// Whether an import is to read `source` as a snapshot file of etcd. The flags can say so too, so that a file whose start
     /// is damaged gets the error of such a file.
     pub(super) fn is_file(&self, source: &str) -> bool {
-        if source == "-" || Url::parse(source).is_some() {
+        if Url::parse(source).is_some() {
             return false;
         }
         // Reading from a pipe would take the bytes away from another kind of import.
@@ -73,7 +70,7 @@ impl EtcdArgs {
         if std::fs::metadata(source).is_ok_and(|found| found.is_file()) {
             _ = File::open(source).and_then(|file| file.take(64).read_to_end(&mut first));
         }
-        is_snapshot(&first) || self.etcd_key_space.is_some() || self.etcd_prefix.is_some()
+        is_snapshot(&first) || self.etcd_key_space.is_some() || !self.etcd_prefix.is_empty()
     }
 
     /// The members, if `text` is `etcd[s]://[USER:PASSWORD@]HOST:PORT[,HOST:PORT…]`.
@@ -88,7 +85,7 @@ impl EtcdArgs {
             _ if *self == Self::default() => return Ok(None),
             _ => {
                 return Err(Failure::usage(
-                    "the --etcd-… flags need an address of the form etcd://HOST:PORT",
+                    "the --etcd-… flags need an address of the form etcd://HOST:PORT; only `import` also takes a snapshot file",
                 ));
             }
         };
@@ -203,7 +200,21 @@ fn login_lines(logins: &Logins) -> Vec<String> {
     let lists = [
         ("roles", &logins.roles, ""),
         ("users", &logins.users, ""),
-        ("there already, and kept", &logins.kept, ""),
+        (
+            "roles that were there already, and stay as they are",
+            &logins.kept,
+            "",
+        ),
+        (
+            "users that were there already, and are off",
+            &logins.disabled,
+            "; see ACL SETUSER NAME on",
+        ),
+        (
+            "lose their rights outside the prefixes",
+            &logins.reach_further,
+            "; --etcd-prefix may be repeated",
+        ),
         (
             "passwords cannot be copied",
             &logins.need_passwords,

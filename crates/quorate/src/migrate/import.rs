@@ -54,7 +54,7 @@ pub struct ImportArgs {
     /// Also create the users of this ACL file, after the keys
     #[arg(long, value_name = "FILE", conflicts_with = "users")]
     acl_file: Option<PathBuf>,
-    /// What happens to a key that the cluster has already; without this, the cluster must have no keys. A snapshot of etcd can replace its whole key space
+    /// What happens to a key that the cluster has already; without this, the cluster must have no keys. For a snapshot of etcd, `replace` first deletes all keys of its key space
     #[arg(long, value_name = "WHAT")]
     existing: Option<Existing>,
     /// Take only this database of the source [default: all]
@@ -154,7 +154,13 @@ fn signals() -> Result<Signals, Failure> {
 
 /// Without `members`, the source is a snapshot file.
 fn from_etcd(args: &ImportArgs, members: Option<Vec<Endpoint>>) -> Result<(), Failure> {
-    let file = members.is_none().then(|| Path::new(&args.source));
+    let file = members.is_none().then(|| {
+        Path::new(if args.source == "-" {
+            "/dev/stdin"
+        } else {
+            &args.source
+        })
+    });
     let unfit = [
         ("--follow", args.follow && file.is_some()),
         ("--copy-again", args.copy_again && file.is_some()),
@@ -172,16 +178,21 @@ fn from_etcd(args: &ImportArgs, members: Option<Vec<Endpoint>>) -> Result<(), Fa
             "{flag} is not for an import from {source}"
         )));
     }
+    if args.existing.is_some() && !args.etcd.prefixes().is_all() {
+        return Err(Failure::usage(
+            "--existing replace would delete all keys outside --etcd-prefix too; import the prefix into a new key space, and copy it from there",
+        ));
+    }
     let (begun, screen, signals) = (
         Instant::now(),
         Screen::new(),
         args.follow.then(signals).transpose()?,
     );
-    let prefix = args.etcd.prefix();
+    let prefixes = args.etcd.prefixes();
     let sides = Sides {
         members: members.unwrap_or_default(),
-        takes_users: (args.users || args.no_users || !prefix.is_empty()).then_some(!args.no_users),
-        prefix,
+        takes_users: (args.users || args.no_users || !prefixes.is_all()).then_some(!args.no_users),
+        prefixes,
         nodes: nodes(&args.target, Duration::from_secs(args.retry_s))?,
         name: args.etcd.etcd_key_space.clone().unwrap_or_default(),
         rate: args.rate,

@@ -10,6 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use super::{base64, bound, command, expect, revision, start};
+use crate::support::http::http;
 use crate::support::{Cluster, ask, free_ports, ok, until};
 
 /// An import that has caught up. Dropping it is a crash.
@@ -196,7 +197,7 @@ fn a_prefix_moves_with_its_leases_and_roles_while_others_go_on_writing() {
         &cluster,
         &format!("import {}", of_a.replace("/a/", "/b/")),
         1,
-        "import of the prefix \"/a/\"",
+        "import of other prefixes",
     );
     let (import, is_done) = (
         Following::start(&cluster, &format!("import {of_a}")),
@@ -205,7 +206,11 @@ fn a_prefix_moves_with_its_leases_and_roles_while_others_go_on_writing() {
     source.call("lease/grant", json!({ "ID": 3, "TTL": 600 }));
     let seen = revision(&source.put("/a/last", "", 3));
     std::thread::scope(|scope| {
-        scope.spawn(|| while !is_done.load(Relaxed) && revision(&source.put("/b/busy", "", 0)) > 0 {});
+        scope.spawn(|| {
+            while !is_done.load(Relaxed) {
+                source.put("/b/busy", "", 0);
+            }
+        });
         let code = import.cut_over();
         is_done.store(true, Relaxed);
         assert_eq!(code, Some(0));
@@ -233,6 +238,71 @@ fn a_prefix_moves_with_its_leases_and_roles_while_others_go_on_writing() {
         ask(&mut cluster.client(0), "ACL SETUSER b on >other ~* +@all"),
         ok()
     );
+    expect(
+        &cluster,
+        &format!("{of_b} --dry-run"),
+        5,
+        "ACL SETUSER NAME on etcd=b role=b",
+    );
     expect(&cluster, &format!("{of_b} --follow"), 1, "who may read all keys");
     expect(&cluster, &of_b, 5, "left out: user \"b\"");
+}
+
+#[test]
+fn several_prefixes_move_together_and_the_dry_run_names_rights_beyond_them() {
+    let ((_from, [source]), (cluster, [target])) = (start::<1>(), start::<1>());
+    for team in ["a", "b", "c"] {
+        source.add_team(team);
+        source.put(&format!("/{team}/k"), team, 0);
+    }
+    source.auth("user/grant", json!({ "user": "a", "role": "c" }));
+    let import = format!("import etcd://127.0.0.1:{} --etcd-prefix /a/", source.0);
+    expect(
+        &cluster,
+        &format!("{import} --dry-run"),
+        0,
+        "outside the prefixes: a (from /c/)",
+    );
+    expect(
+        &cluster,
+        &format!("{import} --etcd-prefix /c/"),
+        0,
+        "roles: a, c\nusers: a, c\npasswords",
+    );
+    let keys = Vec::from_iter(
+        target.all()["kvs"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|pair| pair["key"].clone()),
+    );
+    assert_eq!(keys, [base64("/a/k"), base64("/c/k")]);
+
+    // After a trial, the users are there, but off and without their roles.
+    expect(&cluster, "ctl etcd delete default --yes", 0, "");
+    expect(
+        &cluster,
+        &import.replace("/a/", "/typo/"),
+        1,
+        "no key has that prefix",
+    );
+    expect(&cluster, &import, 0, "and are off: a;");
+    assert_eq!(ask(&mut cluster.client(0), "ACL SETUSER a on >pw"), ok());
+    assert!(revision(&target.log_in("a").put("/a/k", "", 0)) > 0);
+}
+
+#[test]
+fn a_prefix_whose_revision_is_compacted_during_the_comparison_ends_with_advice() {
+    let ((_from, [source]), (cluster, _)) = (start::<1>(), start::<1>());
+    (0..40).for_each(|nth| _ = source.put(&format!("/a/{nth}"), "", 0));
+    let import = format!("import etcd://127.0.0.1:{} --etcd-prefix /a/ --rate 10", source.0);
+    std::thread::scope(|scope| {
+        scope.spawn(|| expect(&cluster, &import, 1, "--copy-again begins anew"));
+        until("all keys are copied", || {
+            let (_, listed) = http(&cluster.nodes[0], "GET", "/v1/etcd", "");
+            listed[0]["bytes"] == 190
+        });
+        let later = revision(&source.put("/b", "", 0));
+        source.call("kv/compaction", json!({ "revision": later }));
+    });
 }

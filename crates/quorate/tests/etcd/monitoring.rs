@@ -55,7 +55,14 @@ fn a_key_space_is_reported_before_and_while_it_is_full() {
         assert!(metrics.contains(&format!("\n{line}\n")), "{line} in {metrics}");
     }
 
-    let own = scrape(&port, &format!("Authorization: Basic {}\r\n", base64("alpha:pw")));
+    assert_eq!(
+        ask(&mut cluster.client(0), "ACL SETUSER scraper on >pw etcd=alpha"),
+        ok()
+    );
+    let own = scrape(
+        &port,
+        &format!("Authorization: Basic {}\r\n", base64("scraper:pw")),
+    );
     for line in [
         "content-type: text/plain; version=0.0.4\r",
         "etcd_server_has_leader 1",

@@ -1,9 +1,13 @@
 //! etcd's snapshot files, out of a key space and into one. `scripts/etcd/check` has etcd's own tools on the other side.
 
+use std::io::Write;
+use std::process::Stdio;
+use std::time::Duration;
+
 use data_encoding::BASE64;
 use serde_json::json;
 
-use super::{Etcd, bound, expect, number, revision, start};
+use super::{Etcd, bound, command, expect, number, revision, start};
 
 /// What `etcdctl snapshot save` would store.
 fn save(client: &Etcd) -> Vec<u8> {
@@ -55,6 +59,31 @@ fn a_snapshot_has_the_callers_key_space_and_its_import_cancels_old_watches() {
         "the quota is 1048576",
     );
     expect(&cluster, "import alpha.db --etcd-key-space alpha", 1, "is in use");
+    expect(
+        &cluster,
+        "import alpha.db --etcd-key-space alpha --etcd-prefix /0/ --existing replace",
+        2,
+        "outside --etcd-prefix",
+    );
+    expect(
+        &cluster,
+        "import alpha.db --etcd-key-space copy --etcd-prefix /typo/",
+        1,
+        "no key has that prefix",
+    );
+    let mut piped = command(&cluster, "import - --etcd-prefix /1/ --dry-run")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    piped.stdin.take().unwrap().write_all(&file).unwrap();
+    assert!(
+        piped
+            .wait_with_output()
+            .unwrap()
+            .stdout
+            .starts_with(b"would import 10 keys")
+    );
     assert_eq!(revision(&copy.all()), 1);
     expect(&cluster, "ctl etcd quota copy 1GiB", 0, "");
     expect(
@@ -105,4 +134,16 @@ fn a_file_that_is_cut_damaged_or_foreign_changes_nothing() {
         );
     }
     assert_eq!(etcd.all(), before);
+}
+
+#[test]
+fn cancelled_snapshots_leave_views_for_a_backup() {
+    let (cluster, etcd) = start::<3>();
+    etcd[0].put("/a", "v", 0);
+    for nth in 0..300 {
+        let _call = etcd[nth % 3].open_unread("maintenance/snapshot", &json!({}));
+        std::thread::sleep(Duration::from_micros(20 * nth as u64));
+    }
+    assert!(save(&etcd[0]).len() > 512);
+    expect(&cluster, "backup all", 0, "");
 }

@@ -214,7 +214,10 @@ impl Calls {
             .map(|command| Audit::new(by(), command.split(' ').map(str::as_bytes)));
         if let Request::Etcd(to, etcd::Call::Auth(call)) = request {
             let outcome = match call {
-                etcd::AuthCall::Change(change) => match change.within(&to.name) {
+                etcd::AuthCall::Change(change) => match change.within(
+                    &to.name,
+                    login.map_or(context.access.users.default_user(), |login| login.user()),
+                ) {
                     Ok(change) => {
                         let id = self.next_id();
                         self.changing_users.insert(id, (active, AfterChange::Answer));

@@ -216,7 +216,8 @@ impl ClusterHealth {
 
     fn add_warnings(&self, verdict: &mut HealthVerdict) {
         use Level::Warning;
-        let advice = "compact, set a retention or raise the quota (`quorate ctl etcd --help`)";
+        let advice =
+            "see `quorate ctl etcd usage NAME`, and compact, choose a shorter retention or raise the quota";
         verdict.add(
             Warning,
             "etcd",

@@ -39,7 +39,7 @@ fn other_kinds_of_files() {
     for (file, cause) in [
         (vec![], "an empty file"),
         (b"{\"kvs\": [\"gr\xc3\xbc\xc3\x9f\"]}\n".to_vec(), "a text file"),
-        (packed("3.7"), "gzip file; unpack it first"),
+        (packed("3.7"), "packed with gzip; unpack it first"),
         (after(b"PK\x03\x04"), "zip file; unpack it first"),
         (after(b"\x28\xb5\x2f\xfd"), "zstd file; unpack it first"),
         (
@@ -63,7 +63,7 @@ fn paths_that_are_not_files() {
     let directory = tempfile::tempdir().unwrap();
     let error = |path: &Path| Snapshot::open(path, b"", directory.path()).err().unwrap();
     assert!(error(directory.path()).to_string().contains("a directory"));
-    assert!(error(Path::new("/dev/null")).to_string().contains("device"));
+    assert!(error(Path::new("/dev/zero")).to_string().contains("unknown kind"));
     assert!(matches!(error(&directory.path().join("missing")), Error::Io(_)));
 }
 

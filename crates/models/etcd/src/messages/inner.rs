@@ -44,6 +44,8 @@ pub struct State {
     pub retention: Option<StoredRetention>,
     #[prost(message, tag = "21")]
     pub cluster_retention: Option<StoredRetention>,
+    #[prost(uint64, tag = "22")]
+    pub restore_run: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -304,6 +306,8 @@ pub struct BackupPage {
     pub is_unfinished: bool,
     #[prost(message, tag = "8")]
     pub retention: Option<StoredRetention>,
+    #[prost(uint64, tag = "9")]
+    pub run: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -312,6 +316,8 @@ pub struct RestoreStep {
     pub restore: u64,
     #[prost(bool, tag = "2")]
     pub keeps_revision_short: bool,
+    #[prost(uint64, tag = "3")]
+    pub run: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -326,8 +332,8 @@ pub struct Import {
     pub next_key: bytes::Bytes,
     #[prost(uint32, tag = "5")]
     pub position: u32,
-    #[prost(bytes = "bytes", tag = "6")]
-    pub prefix: bytes::Bytes,
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub prefixes: Vec<bytes::Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -338,8 +344,8 @@ pub struct BeginImport {
     pub revision: i64,
     #[prost(uint64, tag = "3")]
     pub last_run: u64,
-    #[prost(bytes = "bytes", tag = "4")]
-    pub prefix: bytes::Bytes,
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub prefixes: Vec<bytes::Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -137,6 +137,8 @@ mod restores {
 #[path = "../../../../raft/tests/rng.rs"]
 #[allow(dead_code, reason = "other tests use the rest")]
 mod rng;
+#[path = "../../../../frontends/acl/tests/roles.rs"]
+mod roles;
 #[path = "../../../sim/tests/routes/mod.rs"]
 #[allow(dead_code, reason = "its tests are not compiled here")]
 mod routes;
@@ -247,6 +249,10 @@ fn run(suite: &str, seed: u64, short: bool) -> Result<(), String> {
         "archiver" => {
             let (name, case) = archiver::CASES[seed as usize % archiver::CASES.len()];
             catch_unwind(case).map_err(|_| name.replace('_', " "))
+        }
+        "roles" => {
+            let (name, case) = roles::CASES[seed as usize % roles::CASES.len()];
+            catch_unwind(case).map_err(|_| name.to_owned())
         }
         "controller" => component(&mut || {
             controller::orders::record_several_splits();

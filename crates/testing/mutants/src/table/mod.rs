@@ -71,7 +71,7 @@ mod zones;
 /// - `holds`: the scenes of holds, jobs and the fast path, `crates/cluster/registry/tests/store`
 /// - `databases`: a database gets a shard of its own, `crates/testing/sim/tests/lab/databases.rs`
 /// - `etcd-clients`: etcd's front end, with clients that hold locks and watch, `crates/testing/sim/tests/lab/etcd_clients`
-/// - `etcd-key-spaces`: creations and deletions, `crates/testing/sim/tests/lab/etcd_key_spaces.rs`
+/// - `etcd-key-spaces`: creations, deletions and automatic compaction, `crates/testing/sim/tests/lab/etcd_key_spaces.rs`
 /// - `etcd-leases`: leases while the leadership changes, `crates/testing/sim/tests/lab/etcd_leases.rs`
 /// - `example`: the example model, with its long polls and its expiry, `crates/testing/sim/tests/lab/example_model.rs`
 /// - `key-spaces`: ordered shards begin, split, move and are repaired, `crates/testing/sim/tests/lab/key_spaces.rs`
@@ -82,6 +82,7 @@ mod zones;
 /// - `recovery`: shards that lost their majority for ever, `crates/testing/sim/tests/lab/lost_majority.rs` and `left_behind.rs`
 /// - `restores`: archives of generated histories, restored to many times, `crates/archive/tests/replay`
 /// - `revisions`: commands whose results depend on the cluster version, `crates/models/redis/tests/redis/corrected.rs`
+/// - `roles`: etcd's calls for users and roles, `crates/frontends/acl/tests/roles.rs`
 /// - `scenes`: races of scripts, waits, messages and watches, `crates/testing/sim/tests/queues`
 /// - `schedulers`: most stores are down for long, `crates/testing/sim/tests/lab/schedulers.rs`
 /// - `search`: random documents and queries beside a scan of all documents, `crates/models/redis/tests/search/random.rs`
@@ -94,7 +95,7 @@ mod zones;
 /// - `usage`: loads, sizes and disks on a model of a cluster, `crates/cluster/controller/tests/usage`
 /// - `workers`: a store's workers and their logs, `crates/testing/sim/tests/workers.rs` and `crates/replication/storage/tests/log_set.rs`
 /// - `zones`: stores in zones join, drain and die, `crates/testing/sim/tests/lab/zones.rs`
-pub const COMPONENT_SUITES: [&str; 36] = [
+pub const COMPONENT_SUITES: [&str; 37] = [
     "admission",
     "bad-disks",
     "archiver",
@@ -120,6 +121,7 @@ pub const COMPONENT_SUITES: [&str; 36] = [
     "restores",
     "revisions",
     "routes",
+    "roles",
     "scenes",
     "schedulers",
     "search",

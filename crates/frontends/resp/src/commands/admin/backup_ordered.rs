@@ -8,9 +8,7 @@
 use quorate_api::etcd::TOO_EARLY;
 use quorate_model_etcd::{Name, Read, Write, id_of};
 use quorate_proto::ordered::{Limit, OrderedRead, OrderedWrite};
-use quorate_proto::{
-    BackupStep, ControlCommand, ControlQuery, Feature, ForwardBody, Op, Query, SafePointCommand,
-};
+use quorate_proto::{BackupStep, ControlCommand, ControlQuery, ForwardBody, Op, Query, SafePointCommand};
 use quorate_request::{Address, KeySpace};
 
 use super::listings;
@@ -149,16 +147,11 @@ fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         ctx.change_first(eviction, args);
         return Ok(());
     }
-    let write = match write {
+    let mut write = match write {
         Some(write) if write.cluster_version() > ctx.node.cluster_version => {
             return ctx.reply_error(format!("ERR {TOO_EARLY}").as_bytes());
         }
-        Some(Write::Load(mut page)) => {
-            // Older replicas would not store it. The key space then keeps all its history.
-            page.retention
-                .take_if(|_| ctx.node.cluster_version < Feature::EtcdAdministration.since());
-            Write::Load(page)
-        }
+        Some(write @ Write::Load(_)) => write,
         Some(Write::Import(step)) if step.begin.is_none() && !step.ends => Write::Import(step),
         Some(
             write @ (Write::Create(_)
@@ -172,6 +165,7 @@ fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
         }
         _ => return Err(RESTORE_USAGE),
     };
+    write.fit_to(ctx.node.cluster_version);
     ordered::send(
         ctx,
         write.body_with_id(args.get(4), id_of(kind, args.get(6))),
@@ -179,9 +173,13 @@ fn restore_etcd(ctx: &mut CommandContext<'_>, args: &Args) -> Handled {
     )
 }
 
-/// Audits a step without its arguments, which contain keys.
+/// Audits a step without its arguments, which contain keys. Of etcd's key spaces it has the name.
 fn audit(ctx: &mut CommandContext<'_>, args: &Args) {
-    ctx.audit(&Args::of(&[0, 1, 2, 3].map(|at| args.bytes(at))));
+    let name = Name::at(args.get(4)).filter(|_| args.is(3, "etcd"));
+    let words = (0..4)
+        .map(|at| args.bytes(at))
+        .chain(name.map(|name| name.to_string().into()));
+    ctx.audit(&Args::of(&Vec::from_iter(words)));
 }
 
 fn key_in(space: KeySpace, args: &Args) -> Result<Address, Failure> {
