@@ -40,11 +40,11 @@ fn other_kinds_of_files() {
         (vec![], "an empty file"),
         (b"{\"kvs\": [\"gr\xc3\xbc\xc3\x9f\"]}\n".to_vec(), "a text file"),
         (packed("3.7"), "packed with gzip; unpack it first"),
-        (after(b"PK\x03\x04"), "zip file; unpack it first"),
-        (after(b"\x28\xb5\x2f\xfd"), "zstd file; unpack it first"),
+        (after(b"PK\x03\x04"), "packed with zip; unpack it first"),
+        (after(b"\x28\xb5\x2f\xfd"), "packed with zstd; unpack it first"),
         (
             after(&patched(&[0; 512], 257, b"ustar")),
-            "tar file; unpack it first",
+            "packed with tar; unpack it first",
         ),
         (
             b"\x08\xb6\xf8\x81\x8f\x01\x12\xd1\x32\x0a\xb9\x32{\"Root\":".to_vec(),
