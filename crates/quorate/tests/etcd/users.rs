@@ -132,6 +132,27 @@ fn the_root_of_a_key_space_manages_only_that() {
 }
 
 #[test]
+fn the_users_of_a_large_role_take_no_memory_for_it() {
+    let (cluster, [admin]) = start::<1>();
+    admin.auth("role/add", json!({ "name": "large" }));
+    for key in 0..25 {
+        let perm = json!({ "permType": "READWRITE", "key": base64(format!("{key:8000}")) });
+        admin.auth("role/grant", json!({ "name": "large", "perm": perm }));
+    }
+    let before = cluster.nodes[0].memory("VmHWM");
+    // A copy of the role's ranges for each would take 160 MB.
+    for user in (0..200).map(|user| format!("u{user}")) {
+        admin.auth(
+            "user/add",
+            json!({ "name": user, "options": { "no_password": true } }),
+        );
+        admin.auth("user/grant", json!({ "user": user, "role": "large" }));
+    }
+    let more = cluster.nodes[0].memory("VmHWM").saturating_sub(before) >> 20;
+    assert!(more < 80, "{more} MiB more");
+}
+
+#[test]
 fn auth_enable_shuts_out_clients_without_a_login() {
     let (_cluster, [anybody]) = start::<1>();
     anybody.auth("user/add", json!({ "name": "root", "password": "pw" }));
