@@ -91,11 +91,12 @@ impl Damage {
     }
 
     /// Checks the replicas of a process that has just started. `is_unlisted` means that its log has damage which may
-    /// affect any shard.
+    /// affect any shard. For `shards_in_doubt`, it has damage that may have erased which replica the records belong to.
     pub(crate) fn started(
         &mut self,
         replicas: &[ReplicaStatus],
         is_unlisted: bool,
+        shards_in_doubt: &[ShardId],
         counts: &mut DamageCounts,
     ) -> Result<(), String> {
         let is_first_start = std::mem::take(&mut self.is_pending);
@@ -109,10 +110,10 @@ impl Damage {
         self.erased.retain(may_vote);
         let mut quarantined = replicas.iter().filter(|of| of.rebuild.is_some()).peekable();
         counts.restarts += u64::from(!is_first_start && quarantined.peek().is_some());
-        if is_first_start || is_unlisted {
-            // A store cannot tell whether the first records of a new replica were never written, or were lost. So it may
-            // quarantine one that has applied nothing beyond its first state.
-            for new in quarantined.filter(|of| of.applied <= FIRST.0) {
+        // After damage, a store cannot tell whether the first records of a new replica were never written, or were lost.
+        // So it may quarantine one that has applied nothing beyond its first state.
+        for new in quarantined.filter(|of| of.applied <= FIRST.0) {
+            if is_first_start || is_unlisted || shards_in_doubt.contains(&new.shard) {
                 self.hit.insert((new.shard, new.replica));
                 self.unsound.entry((new.shard, new.replica)).or_default();
             }
@@ -158,5 +159,34 @@ impl Damage {
 
     pub(crate) fn is_unsound(&self, shard: ShardId, replica: ReplicaId) -> bool {
         self.unsound.contains_key(&(shard, replica))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::oracle::log_bounds::tests::status;
+
+    /// Damage to the records of a removed replica outlasts it, and a crash may come before its successor has any.
+    #[test]
+    fn old_damage_may_quarantine_only_a_new_replica_of_its_shard() {
+        let is_accepted = |applied, in_doubt| {
+            let replica = ReplicaStatus {
+                shard: ShardId(1),
+                rebuild: Some(RebuildStatus::WaitingFor(Vec::new())),
+                ..status(0, applied, 0)
+            };
+            Damage::default()
+                .started(
+                    &[replica],
+                    false,
+                    &[ShardId(in_doubt)],
+                    &mut DamageCounts::default(),
+                )
+                .is_ok()
+        };
+        assert!(is_accepted(0, 1));
+        assert!(!is_accepted(0, 2));
+        assert!(!is_accepted(FIRST.0.0 + 1, 1));
     }
 }

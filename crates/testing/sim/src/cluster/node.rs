@@ -249,7 +249,12 @@ impl Node {
         }
         let (replicas, counts) = (process.status(times), &mut sim.counts.damage);
         self.damage
-            .started(&replicas, process.has_unlisted_damage, counts)
+            .started(
+                &replicas,
+                process.has_unlisted_damage,
+                &process.shards_in_doubt,
+                counts,
+            )
             .map_err(|what| Stop::Broken(format!("{what}; {}", process.notes.join("; "))))?;
         self.workers = process.workers.len();
         self.process = Some(process);

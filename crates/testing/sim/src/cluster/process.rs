@@ -77,6 +77,8 @@ pub(crate) struct Process {
     pub(crate) notes: Vec<String>,
     /// Whether a log has damage that may affect shards which it does not list.
     pub(crate) has_unlisted_damage: bool,
+    /// The shards for which a log may have lost the record that names their replica.
+    pub(crate) shards_in_doubt: Vec<ShardId>,
     /// If the engine was lost, the replicas that have records in the logs.
     pub(crate) known_only_to_logs: Vec<(ShardId, ReplicaId)>,
 }
@@ -151,6 +153,11 @@ impl Process {
         let (logs, recovered): (Vec<_>, Vec<_>) = logs.into_iter().unzip();
         let notes: Vec<String> = recovered.iter().flat_map(|of| of.notes.clone()).collect();
         let has_unlisted_damage = recovered.iter().any(|of| of.unlisted_quarantined);
+        let shards_in_doubt = recovered
+            .iter()
+            .flat_map(|of| &of.shards)
+            .filter_map(|(shard, log)| log.is_replica_in_doubt.then_some(*shard))
+            .collect();
         let records = recovered
             .iter()
             .flat_map(|of| &of.shards)
@@ -193,6 +200,7 @@ impl Process {
             counters: Counters::default(),
             notes,
             has_unlisted_damage,
+            shards_in_doubt,
             known_only_to_logs,
         };
         let name = Bytes::from(format!("n{}", startup.identity.store));

@@ -90,13 +90,13 @@ pub(super) fn with_archive(options: &StoreOptions) -> StoreOptions {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use quorate_raft::{ReplicaId, Role, Term};
     use quorate_request::Span;
     use quorate_storage::ShardId;
 
-    pub(in crate::oracle) fn status(base: u64, applied: u64, log_bytes: u64) -> ReplicaStatus {
+    pub(crate) fn status(base: u64, applied: u64, log_bytes: u64) -> ReplicaStatus {
         ReplicaStatus {
             shard: ShardId(1),
             replica: ReplicaId(1),

@@ -40,7 +40,7 @@ mod indexes;
 mod key_counts;
 mod leader_completeness;
 mod leases;
-mod log_bounds;
+pub(crate) mod log_bounds;
 mod log_matching;
 mod lost_entries;
 mod members;
