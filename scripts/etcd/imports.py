@@ -163,7 +163,7 @@ def share(api: str, teams: list[str]) -> None:
 def check_team(source: Cluster, nodes: Cluster, team: str, other: str, report: Any) -> None:
     """The team's key space has its keys, their leases, its role and its user, and nothing else."""
     api, ours = (f"http://{side.address(1)}/v3" for side in (source, nodes))
-    logins = {"roles": [team], "users": [team], "need_passwords": [team], "kept": [], "left_out": []}
+    logins = {"roles": [team], "users": [team], "need_passwords": [team], "kept": [], "left_out": [], "disabled": [], "reach_further": []}
     expect(f"the logins of {team}", report["logins"], logins)
     nodes.run("shell", "ACL", "SETUSER", f"{team}-admin", "on", f"etcd={team}", "role=root", f">{PASSWORD}")
     admin, root = log_in(ours, f"{team}-admin"), log_in(api, "root")

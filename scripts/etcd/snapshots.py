@@ -84,6 +84,8 @@ def check_snapshots(server: ApiServer, source: Etcd, nodes: Cluster, etcdctl: st
 
     wait_serving()
     fill(server, count)
+    # kube-apiserver closes a connection that is idle for 90 s, as this thread's may have been.
+    wait_serving()
     newest = change(server, "etcd", 0)
 
     file, objects, keys = leave(source)
