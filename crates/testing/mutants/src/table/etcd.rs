@@ -286,7 +286,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "history-fills-the-quota",
-        breaks: "puts are refused although a retention allows compaction",
+        breaks: "a key space with a retention grows beyond its quota",
         suite: "etcd-key-spaces",
         check: "history gives way under a retention",
         file: "crates/models/etcd/src/lib.rs",

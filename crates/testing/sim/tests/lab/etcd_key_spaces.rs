@@ -201,6 +201,7 @@ fn a_retention_outlasts_its_leaders_and_wakes_its_shard(seed: u64) -> Result<(),
 }
 
 fn no_put_is_refused_for_history_under_a_retention(seed: u64) -> Result<(), Violation> {
+    const RULE: &str = "history gives way under a retention";
     let mut world = start_with(seed, Retention::Age(3_600_000))?;
     create(&mut world, b"a")?.unwrap();
     let quota = Quota {
@@ -209,11 +210,9 @@ fn no_put_is_refused_for_history_under_a_retention(seed: u64) -> Result<(), Viol
     };
     told::<State>(&mut world, Write::SetQuota(quota).body(b"a"))?.unwrap();
     for _ in 0..100 {
-        assert!(
-            put_in(&mut world, b"a", 1_000)?.is_ok(),
-            "history gives way under a retention"
-        );
+        assert!(put_in(&mut world, b"a", 1_000)?.is_ok(), "{RULE}");
     }
+    assert!(state_of(&mut world, b"a")?.used_bytes() < 10_000, "{RULE}");
     close(world)
 }
 
