@@ -65,6 +65,28 @@ fn strings_that_a_failed_bitfield_has_created_are_copied_when_commands_miss_them
 
 #[test]
 #[ignore = "needs Redis 8"]
+fn what_a_geo_search_chooses_among_equals_is_compared_at_the_cutover() {
+    let ((cluster, mut ours), redis) = (node(), master(&[]));
+    let follower = Follower::start(&cluster, &redis.url());
+    follower.wait_for("following:");
+    // These are the source's results.
+    redis.run(&["GEOADD geo 1 1 a 1 1 b", "ZADD nearest 1 b", "ZADD distances 1 b"]);
+    replicate(
+        &redis,
+        &[
+            "GEOSEARCHSTORE nearest geo FROMLONLAT 1 1 BYRADIUS 9 km ASC COUNT 1",
+            "GEORADIUS geo 1 1 9 km storedist distances",
+        ],
+    );
+    redis.run(&["ZUNIONSTORE union 1 nearest", "SORT distances ALPHA STORE sorted"]);
+    follower.wait_for("the source has stored a geo search");
+    follower.signal(Signal::TERM);
+    follower.ends(0, "copied 4 that differed");
+    assert_eq!(described(&mut ours), described(&mut redis.client()));
+}
+
+#[test]
+#[ignore = "needs Redis 8"]
 fn additions_to_a_full_filter_need_no_comparison() {
     let (cluster, redis) = (crate::documents::node(), master(&[]));
     let follower = Follower::start(&cluster, &redis.url());

@@ -6,6 +6,7 @@
 //! | a JSON command on it depends on the [dialect](crate::dialect), and the two sides' may differ | valkey-json's `JSON.CLEAR` |
 //! | the cluster refuses a command on a document or a filter | a path that only Redis 8.10 knows; an addition to a filter that was left out |
 //! | a replayed command misses a key that the source had | Redis does not replicate that a `BITFIELD` whose operations all overflow has created a string |
+//! | a geo search stores distances, or only some of its results | `GEOSEARCHSTORE … COUNT 2`, where two members tie for the second place |
 //! | it gets the value of another key, which may be a suspect | `RENAME` |
 //!
 //! The marks are members of each database's [index](super::deadlines), so they follow flushes and SWAPDB.
@@ -26,10 +27,18 @@ pub(super) fn unmark(batch: &mut Batch, database: u64, key: &[u8]) {
     batch.set_score(database, member(SUSPECT_TAG, key), None);
 }
 
-/// The database and the key to which a command passes on a string, a document or a filter. Its arity must be right.
+/// The database and the key to which a command passes on a string, a sorted set, a document or a filter. Its arity must be
+/// right.
 pub(super) fn heir(database: u64, words: &[Bytes]) -> Option<(u64, &Bytes)> {
     match &words[0][..] {
         b"RENAME" | b"RENAMENX" | b"BITOP" => Some((database, &words[2])),
+        b"ZUNIONSTORE" | b"ZINTERSTORE" | b"ZDIFFSTORE" | b"ZRANGESTORE" | b"GEOSEARCHSTORE" => {
+            Some((database, &words[1]))
+        }
+        b"GEORADIUS" | b"GEORADIUSBYMEMBER" | b"SORT" => {
+            let stores = |pair: &&[Bytes]| is_any(&pair[0], &["STORE", "STOREDIST"]);
+            Some((database, &words[2..].windows(2).rfind(stores)?[1]))
+        }
         b"MOVE" => Some((parse(&words[2])?, &words[1])),
         b"COPY" => {
             let option = words[3..]
@@ -39,6 +48,23 @@ pub(super) fn heir(database: u64, words: &[Bytes]) -> Option<(u64, &Bytes)> {
         }
         _ => None,
     }
+}
+
+/// Whether this is a geo search that may store something else than the source did. Distances may differ in their last
+/// digit, and `COUNT` may choose others among members at the same distance.
+pub(super) fn is_inexact_geo_search(words: &[Bytes]) -> bool {
+    matches!(
+        &words[0][..],
+        b"GEOSEARCHSTORE" | b"GEORADIUS" | b"GEORADIUSBYMEMBER"
+    ) && words[2..]
+        .iter()
+        .any(|word| is_any(word, &["COUNT", "STOREDIST"]))
+}
+
+fn is_any(word: &[u8], options: &[&str]) -> bool {
+    options
+        .iter()
+        .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
 }
 
 /// The suspects that the replies to the replayed commands of one transaction reveal.

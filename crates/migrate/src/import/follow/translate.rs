@@ -278,6 +278,11 @@ impl Translator<'_> {
     }
 
     fn mark_suspects(&mut self, database: u64, keys: &[Bytes], words: &[Bytes]) {
+        if suspects::is_inexact_geo_search(words) {
+            self.suspicion.get_or_insert_with(|| {
+                "the source has stored a geo search, whose result may differ in Quorate".to_owned()
+            });
+        }
         if !self.master.has_reference_json && depends_on_dialect(words) {
             keys.iter()
                 .for_each(|key| suspects::mark(self.batch, database, key));
