@@ -32,7 +32,7 @@ pub enum AuthChange {
     DeleteUser(String),
     /// Gives a user, which comes first, a role.
     GrantRole(String, String),
-    /// Takes it away.
+    /// Takes a role from a user, which comes first.
     RevokeRole(String, String),
     /// Adds a role without permissions.
     AddRole(String),

@@ -44,7 +44,7 @@ pub struct User {
     etcd: Option<Name>,
     /// Its roles in that key space.
     pub(crate) roles: BTreeSet<String>,
-    /// What those are at present. This is not stored; the table keeps it up to date.
+    /// The present permissions of its roles. This is not stored; the table keeps it up to date.
     pub(crate) granted: Granted,
     /// Whether etcd's calls have made the user or set its password. An administrator of just that key space may know it.
     pub(crate) is_delegated: bool,

@@ -132,7 +132,7 @@ impl Drop for TempFile {
 /// Does I/O on a thread that may wait.
 ///
 /// # Errors
-/// That of the work.
+/// If `work` fails or panics.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

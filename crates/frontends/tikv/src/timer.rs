@@ -48,7 +48,7 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// That of one of TiKV's methods.
+    /// The effect of TiKV's method with this name.
     #[must_use]
     pub fn of(method: &str) -> Self {
         match method {

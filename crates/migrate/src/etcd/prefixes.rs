@@ -50,7 +50,7 @@ impl Prefixes {
         self.0.iter().find(|prefix| key.starts_with(prefix))
     }
 
-    /// What they all begin with.
+    /// The longest start that all prefixes share.
     pub(super) fn common(&self) -> &[u8] {
         let (first, last) = (self.first(), &self.0[self.0.len() - 1]);
         &first[..first

@@ -22,7 +22,7 @@ pub struct Preview {
     pub revision: i64,
     /// The keys.
     pub keys: u64,
-    /// The size of those and their values.
+    /// The size of the keys and their values.
     pub bytes: u64,
     /// The ids of their leases.
     pub leases: BTreeSet<i64>,

@@ -21,9 +21,9 @@ pub struct Logins {
     pub roles: Vec<String>,
     /// The users that are brought. One that the key space has already only gains the roles.
     pub users: Vec<String>,
-    /// Those of them that have, or may have, a password in etcd.
+    /// The imported users that have, or may have, a password in etcd.
     pub need_passwords: Vec<String>,
-    /// Those of them that the key space had already, and that are `off`.
+    /// The imported users that already exist in the key space, and are disabled there.
     pub disabled: Vec<String>,
     /// The roles that the key space has already, with other permissions. They stay as they are.
     pub kept: Vec<String>,

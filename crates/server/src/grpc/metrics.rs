@@ -25,7 +25,7 @@ pub(crate) struct Calls {
     pub(crate) total: u64,
     /// Their durations, by method and result.
     pub(crate) durations: BTreeMap<(&'static str, Ending), Histogram>,
-    /// The same as Redis's commands are counted: by protocol, and as reads or writes.
+    /// Their durations by protocol and by read or write, for the histograms that they share with Redis's commands.
     pub(crate) latencies: Latencies,
     pub(crate) key_spaces: BTreeMap<Name, KeySpaceCalls>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct KeySpaceCalls {
     /// Their durations, by method and by the number of gRPC's status.
     pub(crate) durations: BTreeMap<(&'static str, i32), Histogram>,
     by_access: [u64; ACCESSES.len()],
-    /// Those that have failed, and not by a mistake of their client.
+    /// The number of calls that failed, without those refused for a mistake of the client.
     errors: u64,
     pub(crate) failed_writes: u64,
 }

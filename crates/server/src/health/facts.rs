@@ -88,7 +88,7 @@ pub struct NodeReport {
 pub struct KeySpaceLoad {
     /// The reads, writes and other calls since the node's start.
     pub calls: [u64; ACCESSES.len()],
-    /// Those of them that have failed.
+    /// The number of calls that failed.
     pub errors: u64,
     /// The open connections.
     pub connections: u64,
