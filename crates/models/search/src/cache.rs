@@ -1,8 +1,14 @@
-//! Keeps postings, numbers and the codes of vectors in memory, side by side, because scanning their rows takes a hundred times as long.
+//! Caches parts of search indexes as arrays in memory, because scanning their rows in the storage engine takes a
+//! hundred times as long. It holds the documents that have a word or a tag, the numbers of a field, and the
+//! compressed copies (*codes*) of a field's vectors.
 //!
-//! Writes never touch the cache. A *block* of it covers a range of slots, and is valid for any snapshot in which those have the
-//! same *fingerprint*, which is a sum of hashes of their documents' entries (IX4). If that differs, the parts whose own
-//! fingerprints differ are read again.
+//! The unit is a *block*: one such list for a range of hash slots. A document's id begins with its slot, so the
+//! documents of a slot are adjacent in a block.
+//!
+//! Writes never touch the cache. The index stores a *fingerprint* for each slot: the sum of the hashes of all that it
+//! knows about each document there. A block is valid for any snapshot in which its slots have the same fingerprints
+//! as when it was read (IX4). Otherwise only the *parts* (slots, or groups of slots) whose fingerprints differ are
+//! read again.
 //!
 //! Codes such as IX4 name rules in `docs/internals/rules.md`.
 
@@ -77,7 +83,7 @@ impl IndexCache {
         self.blocks.lock().get(&key).cloned()
     }
 
-    /// Stores a block that is right for these parts.
+    /// Stores a block that was read when the slots had the fingerprints in `parts`.
     pub(crate) fn insert(&self, key: Key, mut block: Block, parts: Vec<Part>) -> Arc<Block> {
         block.ids.shrink_to_fit();
         block.values.shrink_to_fit();
@@ -102,13 +108,14 @@ impl Block {
         self.fingerprint == fingerprint
     }
 
-    /// Whether it is right for this part.
+    /// Whether the block was read when these slots had this fingerprint.
     pub(crate) fn has(&self, part: &Part) -> bool {
         let at = self.parts.partition_point(|(own, _)| own.start < part.0.start);
         self.parts.get(at) == Some(part)
     }
 
-    /// A copy that is right for these parts. `read` appends the documents in a range of ids that has changed.
+    /// A copy that is current for `parts`. Unchanged parts are copied; for the others, `read` appends the documents
+    /// in a range of ids.
     pub(crate) fn refreshed(
         &self,
         parts: &[Part],
@@ -121,7 +128,7 @@ impl Block {
                 continue;
             }
             for (slots, _) in run {
-                let Range { start, end } = among(&self.ids, ids_of(slots));
+                let Range { start, end } = positions_within(&self.ids, ids_of(slots));
                 block.ids.extend_from_slice(&self.ids[start..end]);
                 block
                     .values
@@ -132,13 +139,14 @@ impl Block {
     }
 }
 
-/// Where the ids in a range are in a sorted list.
-pub(crate) fn among(list: &[Id], ids: Range<Id>) -> Range<usize> {
+/// The positions in the sorted `list` of the ids within `ids`.
+pub(crate) fn positions_within(list: &[Id], ids: Range<Id>) -> Range<usize> {
     list.partition_point(|id| *id < ids.start)..list.partition_point(|id| *id < ids.end)
 }
 
-/// Where some ids are in a sorted list. Both are read from front to back, which the processor's caches favor.
-pub(crate) fn places(list: &[Id], wanted: &[Id]) -> impl Iterator<Item = usize> {
+/// Every position in `list` that has one of the `wanted` ids. Both are sorted, and are read from front to back, which
+/// the processor's caches favor.
+pub(crate) fn positions_of(list: &[Id], wanted: &[Id]) -> impl Iterator<Item = usize> {
     const STRIDE: usize = 8;
     let (mut at, mut wanted) = (0, wanted.iter().peekable());
     std::iter::from_fn(move || {

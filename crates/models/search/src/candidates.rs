@@ -1,14 +1,16 @@
-//! Narrows a query down to the documents that may match, by their postings.
+//! Narrows a query down to its *candidates*, the documents that may match, by unions and intersections of posting
+//! lists. A *posting* is a row of the inverted index: it says that a document has a word, a tag, a number or a place.
 //!
-//! This only saves time: whatever is not settled here is tested on the candidates' entries, and without candidates all entries
-//! are. So a list of postings is given up as soon as it is longer than it is worth, which also bounds the memory of a query.
+//! This only saves time. Any condition that is not decided here is tested on each candidate's *entry*, the row that
+//! lists all its indexed values; without a list of candidates, all entries are tested. So a posting list is abandoned
+//! as soon as reading it costs more than those tests would, which also bounds the memory of a query.
 
 use quorate_storage::engine::EngineError;
 
 use crate::index::Index;
 use crate::number::sortable;
 use crate::query::Node;
-use crate::rows::{Id, NUMBER, PLACE, end_of, name};
+use crate::rows::{Id, NUMBER, PLACE, end_of, item_name};
 
 /// The most ids that a query holds.
 pub(crate) const CANDIDATES_MAX: usize = 1 << 20;
@@ -44,6 +46,7 @@ impl Index<'_> {
 
 struct Planner<'a> {
     index: &'a Index<'a>,
+    /// The remaining budget of the query, in postings. Once it is used up, no further list is read.
     rows_left: usize,
 }
 
@@ -82,15 +85,16 @@ impl Planner<'_> {
             }
             Node::Numbers(field, range) => {
                 let [first, last] = [range.start(), range.end()]
-                    .map(|end| index.rows.at(&name(NUMBER, *field, &sortable(*end))));
+                    .map(|end| index.rows.at(&item_name(NUMBER, *field, &sortable(*end))));
                 index.postings_between(&first, &end_of(&last), |_, id| take(id))?;
             }
             Node::Near(field, circle) => {
                 let mut has_room = true;
                 for range in circle.ranges() {
                     let [first, last] =
-                        [range.start(), range.end()].map(|end| index.rows.at(&name(PLACE, *field, end)));
+                        [range.start(), range.end()].map(|end| index.rows.at(&item_name(PLACE, *field, end)));
                     index.postings_between(&first, &end_of(&last), |body, id| {
+                        // `body` is `PLACE field:u16 place`.
                         has_room = !circle.contains(&body[3..]) || take(id);
                         has_room
                     })?;
@@ -167,6 +171,7 @@ impl Planner<'_> {
         Ok(Some(found))
     }
 
+    /// Finds a part with few candidates, by trying all with a growing limit. Returns its position and its candidates.
     fn shortest(
         &mut self,
         parts: &[&Node],

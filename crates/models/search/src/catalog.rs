@@ -5,7 +5,7 @@
 //! after a client in cluster mode has flushed some of them.
 //!
 //! ```text
-//! 'i' space:u32 slot:u16, which is the shard's first, followed by:
+//! 'i' space:u32 slot:u16 (the shard's prefix in the engine, and its first slot), followed by:
 //!
 //! 'c'            ->  the catalog
 //! 'd' index:u64  ->  the arguments of FT.CREATE after the name, with the fields of FT.ALTER appended

@@ -23,8 +23,10 @@ const ROW_BYTES: usize = 64;
 #[derive(Debug)]
 pub struct Cursors {
     open: BTreeMap<u64, Cursor>,
-    /// The ids of `open`, by when each is closed, and by size. Among equal sizes, the one that was idle longest is last.
+    /// The open cursors as `(deadline_ms, id)`.
     by_deadline: BTreeSet<(u64, u64)>,
+    /// The open cursors as `(log2 of bytes, !used_ms, id)`. So the last is the one that was idle longest among the
+    /// largest.
     by_size: BTreeSet<(u32, u64, u64)>,
     bytes: usize,
     bytes_max: usize,

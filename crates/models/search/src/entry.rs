@@ -1,6 +1,9 @@
 //! The entry of a document: all that an index knows about it, in one row. A write compares the old entry with the new one to
 //! find the postings that change. A query tests and scores a document by its entry.
 //!
+//! An entry is a list of *items*: facts such as a word, a tag or a number that the document has. An item's name is a byte for
+//! its kind, followed by the field or the value. A *posting* is the row that leads from an item back to the document.
+//!
 //! ```text
 //! deadline_ms:u64 score:f32 length:u32 frequency_max:u32 key_bytes:u32 count:u32 key  (end of an item):u32...  item...
 //! item: name_bytes:varint name data

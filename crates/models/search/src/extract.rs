@@ -1,4 +1,5 @@
-//! Turns a document into its entry, by the schema of an index.
+//! Turns a document into its *entry*, by the schema of an index. The entry is the row that lists the document's *items*: the
+//! words, tags, numbers and other values by which queries find or sort it.
 //!
 //! As in Redis, a value of the wrong type does not fail the write. The document is left out of the index, and its entry only
 //! says why.

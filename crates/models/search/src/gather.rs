@@ -1,5 +1,9 @@
-//! The part of a client's node in a command that reads indexes: a state machine that asks the shards in rounds (`rounds`), and
-//! merges their answers. Its caller carries the messages.
+//! Runs a command that reads a search index at the client's node: a state machine that asks the shards, and merges
+//! their answers. It does no I/O; its caller carries the messages.
+//!
+//! A single shard runs the whole command at once. Several shards first take snapshots at one moment, and are then
+//! asked in up to three *rounds*: for their statistics (`Describe`), for their best rows (`Select`), and for the
+//! documents of the reply (`Load`). If a shard loses its snapshot, the command starts again with new ones.
 
 use std::collections::BTreeMap;
 
@@ -32,9 +36,9 @@ pub struct Gather {
 /// What the caller of [`Gather::advance`] does next.
 #[derive(Debug)]
 pub enum Step {
-    /// It has all shards take new snapshots at one moment, and calls again without answers.
+    /// Have all shards take new snapshots at one moment, and call again without answers.
     TakeSnapshots,
-    /// It sends each message to the shard of a slot, and calls again with the answers in the same order.
+    /// Send each message to the shard of its slot, and call again with the answers in the same order.
     Ask {
         /// Whether they are answered from those snapshots, or from the shards as they are.
         from_snapshots: bool,
@@ -50,11 +54,13 @@ enum State {
     New,
     /// Shards were asked without snapshots.
     Direct,
+    /// The shards are taking their snapshots.
     Opening,
-    /// By the first slots of their shards.
+    /// Round 1, with the summaries so far by the first slots of their shards.
     Describing(BTreeMap<u16, Summary>),
-    /// With the name of the index.
+    /// Round 2, with the plan and the name of the index.
     Selecting(Box<(Plan, Shape)>, Bytes),
+    /// Round 3, with the layout of the reply, the number of matches, and the rows to return.
     Loading(Box<Hits>, u64, Vec<Row>),
 }
 

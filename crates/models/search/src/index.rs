@@ -1,7 +1,13 @@
-//! One shard's part of an index, as a query sees it: from one snapshot, and without the documents that have expired.
+//! One shard's part of a search index, as a query sees it: from one snapshot, and without the documents that have
+//! expired. The modules that find matches add their methods to [`Index`].
 //!
-//! An expired document stays in the index until a log entry removes it. A query finds those by their postings of deadlines. It
-//! hides the keys that have expired, and indexes a hash whose fields have expired again, in memory (IX3).
+//! An expired document stays in the index until a Raft log entry removes it. So [`Index::open`] scans the index's
+//! rows of deadlines for those that have passed. It hides each document whose key has expired. A hash of which only
+//! fields have expired is indexed again without them, in an *overlay*: a transaction in memory that is never
+//! committed (IX3).
+//!
+//! A document's *entry* is the row that lists its indexed values (*items*), and a *posting* is a row that leads from
+//! an item back to the document.
 //!
 //! Codes such as IX3 name rules in `docs/internals/rules.md`.
 
@@ -35,16 +41,19 @@ pub(crate) struct Index<'a> {
     pub(crate) schema: &'a Schema,
     pub(crate) cache: &'a IndexCache,
     pub(crate) now_ms: u64,
-    /// Of the documents that have not expired.
+    /// Counts and sizes of the documents that have not expired.
     pub(crate) totals: Totals,
-    /// As they are stored, each with its first slot.
+    /// The stored totals of each group of up to 128 slots, with the group's first slot. They include expired
+    /// documents.
     pub(crate) groups: Vec<(u16, Totals)>,
-    /// The sum of their fingerprints.
+    /// The sum of the groups' fingerprints, which are hashes of their entries. The cache tells by it whether anything
+    /// has changed.
     pub(crate) fingerprint: u128,
     /// The postings that were read whole to count them, by the names of their items.
     pub(crate) counted: RefCell<BTreeMap<Vec<u8>, Vec<Id>>>,
+    /// The ids of this shard's slots. An id begins with the slot of its document's key.
     own_ids: Range<Id>,
-    /// In order.
+    /// The documents whose keys have expired, sorted.
     expired: Vec<Id>,
 }
 
@@ -138,7 +147,7 @@ impl<'a> Index<'a> {
     /// The entries from this id on, also those of documents that could not be indexed.
     pub(crate) fn entries(&self, from: Id) -> impl Iterator<Item = Result<(Id, Bytes), EngineError>> {
         let [start, end] =
-            [from.max(self.own_ids.start), self.own_ids.end].map(|id| self.rows.of(&[ENTRY], id));
+            [from.max(self.own_ids.start), self.own_ids.end].map(|id| self.rows.key_of(&[ENTRY], id));
         let entries = self
             .view
             .scan(&start, &end)
@@ -148,6 +157,6 @@ impl<'a> Index<'a> {
 }
 
 fn entry_of(view: &dyn View, rows: Rows, id: Id) -> Result<Bytes, EngineError> {
-    view.get(&rows.of(&[ENTRY], id))?
+    view.get(&rows.key_of(&[ENTRY], id))?
         .ok_or_else(|| malformed("posting without the entry of its document"))
 }

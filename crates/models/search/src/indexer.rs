@@ -1,6 +1,9 @@
 //! Keeps a shard's indexes in step with its documents. Whatever a write has done to a key, the indexer reads the document as it
 //! is now, compares that with its entry, and writes the difference in the same batch (IX1).
 //!
+//! A document's *entry* is the index row that lists its *items*: its words, tags, numbers and so on. Most items also
+//! have a *posting*, an empty row by which queries find the document. The *catalog* is the shard's list of indexes.
+//!
 //! Codes such as IX1 name rules in `docs/internals/rules.md`.
 
 use std::cmp::Ordering;
@@ -16,7 +19,7 @@ use crate::error::Error;
 use crate::extract::{DOCUMENT_BYTES_MAX, Extract, Vectors, extract, failure};
 use crate::keyspace::Shard;
 use crate::rounds::decode;
-use crate::rows::{CODE, ENTRY, Id, REJECTED, Rows, SORT_KEY, VECTOR, id_of, name};
+use crate::rows::{CODE, ENTRY, Id, REJECTED, Rows, SORT_KEY, VECTOR, id_of, item_name};
 use crate::schema::Schema;
 use crate::totals::Totals;
 
@@ -34,7 +37,7 @@ pub struct Indexer {
 }
 
 impl Indexer {
-    /// Has the catalog read again before it is next used. Needed whenever anything else than this value may have changed it.
+    /// Marks the cached catalog as stale. Call it whenever the stored catalog may have changed.
     pub fn forget(&mut self) {
         self.is_current = false;
     }
@@ -122,7 +125,7 @@ pub(crate) fn reindex(
         Err(Error::Engine(error)) => return Err(error),
     };
     let id = id_of(key);
-    let row = rows.of(&[ENTRY], id);
+    let row = rows.key_of(&[ENTRY], id);
     let old = txn.get(&row)?;
     let (entry, vectors) = new
         .map(|Extract { entry, vectors }| (Bytes::from(entry), vectors))
@@ -159,7 +162,7 @@ pub(crate) fn reindex(
 
 /// Removes all rows of a document, but leaves the totals as they are.
 pub(crate) fn unindex(txn: &mut Txn<'_>, rows: Rows, id: Id, entry: &Entry<'_>) {
-    txn.delete(rows.of(&[ENTRY], id));
+    txn.delete(rows.key_of(&[ENTRY], id));
     let vectors = Vec::new();
     Writer {
         txn,
@@ -179,7 +182,8 @@ struct Writer<'t, 'v> {
 }
 
 impl Writer<'_, '_> {
-    /// Returns how many items it has compared.
+    /// Walks both sorted lists of items together, and writes the rows of those that differ. Returns how many items it
+    /// has compared.
     fn replace<'a>(
         &mut self,
         old: impl Iterator<Item = Item<'a>>,
@@ -203,6 +207,8 @@ impl Writer<'_, '_> {
         }
     }
 
+    /// Writes or deletes the posting of an item. For a vector field, does so with the rows of the vectors and of
+    /// their codes.
     fn write(&mut self, item: &[u8], exists: bool) {
         let value = match *item {
             [SORT_KEY | REJECTED, ..] => return,
@@ -213,12 +219,14 @@ impl Writer<'_, '_> {
                     .extract_if(.., |vectors| vectors.field == field)
                     .next();
                 let (stored, codes) = own.map(|own| (own.stored, own.codes.into())).unzip();
-                self.txn
-                    .change(self.rows.of(&name(CODE, field, &[]), self.id).into(), codes);
+                self.txn.change(
+                    self.rows.key_of(&item_name(CODE, field, &[]), self.id).into(),
+                    codes,
+                );
                 stored
             }
             _ => exists.then(Bytes::new),
         };
-        self.txn.change(self.rows.of(item, self.id).into(), value);
+        self.txn.change(self.rows.key_of(item, self.id).into(), value);
     }
 }

@@ -11,7 +11,7 @@ use crate::error::{Error, Refusal, refuse};
 use crate::index::Index;
 use crate::query::{Pattern, Query};
 use crate::rounds::{Summary, decode};
-use crate::rows::{FAILURE, TAG, name};
+use crate::rows::{FAILURE, TAG, item_name};
 use crate::schema::{Field, Kind, Schema, Source};
 
 /// The memory of a tag in a set, besides its text.
@@ -44,7 +44,7 @@ pub(crate) fn complete(command: &Command<'_>, index: &Index<'_>, summary: &mut S
 }
 
 fn add_tags(index: &Index<'_>, field: u16, summary: &mut Summary) -> Result<(), Error> {
-    let (head, memory) = (name(TAG, field, &[]), Memory::share(1, TAG_SHARES));
+    let (head, memory) = (item_name(TAG, field, &[]), Memory::share(1, TAG_SHARES));
     let (mut bytes, mut with_long_tags) = (0, Vec::new());
     let mut add = |name: Option<&[u8]>| {
         let tag = name.map(|name| &name[head.len()..]);

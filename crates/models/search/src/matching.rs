@@ -1,4 +1,8 @@
 //! Decides whether one document matches a query, and scores it, by its entry alone. This defines what a query means.
+//!
+//! A document's *entry* is the index row that lists its *items*, sorted by name: its words with their positions, its
+//! tags, numbers and places. The name of a tag, a number or a place is `kind:u8 field:u16 value`. The matcher walks
+//! the query's tree, and looks each leaf up in the entry.
 
 use quorate_storage::engine::EngineError;
 
@@ -6,7 +10,7 @@ use crate::entry::{Entry, Item, occurrences};
 use crate::index::Index;
 use crate::number::sortable;
 use crate::query::{Node, Proximity, Query, Scope};
-use crate::rows::{Id, NUMBER, PLACE, name};
+use crate::rows::{Id, NUMBER, PLACE, item_name};
 use crate::scoring::Scorer;
 
 /// Testing so many conditions takes about as long as reading a row.
@@ -22,7 +26,7 @@ pub(crate) struct Matcher<'a> {
     spread: f64,
 }
 
-/// The score of a match, which is 0 without a scorer.
+/// `None` if the document does not match. Otherwise its score, which is 0 without a scorer.
 type Tested = Result<Option<f64>, EngineError>;
 
 /// If given, receives the positions of the words by which a node matches.
@@ -106,14 +110,14 @@ impl<'a> Matcher<'a> {
             Node::Nothing => false,
             Node::Numbers(field, range) => {
                 let [first, last] =
-                    [range.start(), range.end()].map(|end| name(NUMBER, *field, &sortable(*end)));
+                    [range.start(), range.end()].map(|end| item_name(NUMBER, *field, &sortable(*end)));
                 entry
                     .items_from(&first)
                     .next()
                     .is_some_and(|item| item.name <= &last[..])
             }
             Node::Near(field, circle) => entry
-                .with_prefix(&name(PLACE, *field, &[]))
+                .with_prefix(&item_name(PLACE, *field, &[]))
                 .any(|item| circle.contains(&item.name[3..])),
         };
         Ok(passes.then(|| self.score(|scorer| scorer.of_filter(&entry.head))))

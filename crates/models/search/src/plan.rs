@@ -16,7 +16,7 @@ use crate::hits::Hits;
 use crate::number::float;
 use crate::query::{Node, Query};
 use crate::rounds::Resume;
-use crate::rows::{Id, SORT_KEY, id_of, name};
+use crate::rows::{Id, SORT_KEY, id_of, item_name};
 use crate::schema::{Kind, Schema, Source};
 use crate::scoring::Formula;
 use crate::sorting::Top;
@@ -467,7 +467,7 @@ impl<'a> Builder<'a> {
 }
 
 fn sort_key(field: u16) -> Vec<u8> {
-    name(SORT_KEY, field, &[])
+    item_name(SORT_KEY, field, &[])
 }
 
 fn without_sign(property: &Bytes) -> Bytes {

@@ -1,4 +1,10 @@
-//! Reads the postings of a shard's index. The lists of single words and tags are cached, each as one block.
+//! Reads the postings of a shard's search index. A *posting* is an empty row that says that a document has an *item*,
+//! such as a word or a tag. Its key ends with the item's name and the document's id, so a range scan yields an item's
+//! documents in the order of their ids.
+//!
+//! The list of a single item is cached as one *block*, once a query has read it to its end. The block records a
+//! *fingerprint* (a hash of the indexed data) for each group of 128 slots. After writes, only the groups whose
+//! fingerprints differ are read again.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,9 +37,9 @@ impl Index<'_> {
         let (mut block, mut is_whole, ids_max) = (Block::default(), true, self.cache.ids_max(0));
         self.stored_postings(name, ids_of(&self.shard.slots), |id| {
             block.ids.extend(is_whole.then_some(id));
-            let goes_on = !self.is_visible(id) || take(id);
-            is_whole &= goes_on && block.ids.len() <= ids_max;
-            goes_on
+            let wants_more = !self.is_visible(id) || take(id);
+            is_whole &= wants_more && block.ids.len() <= ids_max;
+            wants_more
         })?;
         if is_whole && !block.ids.is_empty() {
             self.cache.insert(key, block, self.parts());
@@ -41,6 +47,7 @@ impl Index<'_> {
         Ok(())
     }
 
+    /// An item's cached list, refreshed if it is stale. `None` if it is not cached, or refreshing it does not pay.
     fn cached_postings(&self, key: Key, name: &[u8]) -> Result<Option<Arc<Block>>, EngineError> {
         let old = match self.cache.get(key) {
             Some(block) if !block.is_current(self.fingerprint) => block,
@@ -63,6 +70,7 @@ impl Index<'_> {
         Ok(Some(self.cache.insert(key, block, parts)))
     }
 
+    /// The slots and the present fingerprint of each of the shard's groups.
     fn parts(&self) -> Vec<Part> {
         let groups = self.groups.iter();
         groups
@@ -70,14 +78,14 @@ impl Index<'_> {
             .collect()
     }
 
-    /// Also those of documents that have expired.
+    /// Passes the documents in `ids` that have an item to `take`, from the engine. Includes those that have expired.
     fn stored_postings(
         &self,
         name: &[u8],
         ids: Range<Id>,
         mut take: impl FnMut(Id) -> bool,
     ) -> Result<(), EngineError> {
-        let [start, end] = [ids.start, ids.end].map(|id| self.rows.of(name, id));
+        let [start, end] = [ids.start, ids.end].map(|id| self.rows.key_of(name, id));
         self.view
             .visit(&start, &end, &mut |row, _| Ok(take(split(row)?.1)))
     }

@@ -52,23 +52,24 @@ pub enum Output {
     Page(Page),
 }
 
-/// What a shard is asked.
+/// What a node asks of a shard.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Round {
-    /// The output, if it has all slots.
+    /// Run the whole command. Only a shard that has all slots can.
     Whole,
-    /// Nothing but to answer once its part of the index is complete.
+    /// Answer only once the shard's part of the index is complete.
     Wait,
+    /// Round 1: return a [`Summary`], with the shard's statistics for scoring.
     Describe,
-    Select {
-        statistics: Statistics,
-    },
+    /// Round 2: return the shard's best rows, scored by the statistics of all shards.
+    Select { statistics: Statistics },
+    /// Round 3: return the contents of these documents.
     Load {
         keys: Vec<Bytes>,
         /// The keys of all shards.
         total: usize,
     },
-    /// Nothing but to drop its snapshot.
+    /// Drop the snapshot.
     Close,
 }
 

@@ -4,7 +4,7 @@
 //! so, and the document's *entry* lists all its items.
 //!
 //! ```text
-//! 'j' space:u32 index:u64, followed by:
+//! 'j' space:u32 index:u64, followed by:      (the space is the shard's prefix in the engine)
 //!
 //! 'e' id                        ->  the entry of a document
 //! 'w' word 0 id                     a word of any text field
@@ -66,7 +66,7 @@ const CUT: [u8; 2] = [0, 0xff];
 /// Stands for a document in the rows of an index: its slot, followed by 112 bits of a hash of its key.
 pub(crate) type Id = u128;
 
-/// Must never change. It is no secret.
+/// Hashes keys, entries and long names. The results are stored, so it must never change. Its key is no secret.
 pub(crate) fn hash(bytes: &[u8]) -> u128 {
     SipHasher13::new_with_key(b"quorate/search/1").hash(bytes).into()
 }
@@ -79,6 +79,7 @@ pub(crate) fn first_id(slot: u16) -> Id {
     Id::from(slot) << (Id::BITS - u16::BITS)
 }
 
+/// The range that has the ids of all documents in these slots.
 pub(crate) fn ids_of(slots: &Range<u16>) -> Range<Id> {
     first_id(slots.start)..first_id(slots.end)
 }
@@ -93,8 +94,8 @@ pub fn slot_of_row(row: &[u8]) -> Option<u16> {
     slot.copied().map(u16::from_be_bytes)
 }
 
-/// The name of an item of one field.
-pub(crate) fn name(kind: u8, field: u16, value: &[u8]) -> Vec<u8> {
+/// The name of an item of one field: `kind field:u16 value`. With an empty value, the prefix of all such names.
+pub(crate) fn item_name(kind: u8, field: u16, value: &[u8]) -> Vec<u8> {
     [&[kind][..], &field.to_be_bytes(), value].concat()
 }
 
@@ -125,7 +126,8 @@ pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
     end_of_prefix(prefix).expect("the key of a row begins with its kind")
 }
 
-/// The *body* of a document's row, which is all between the prefix and the id, and that id.
+/// Splits the key of a row into its *body*, which is all between the prefix of the index and the id, and the id of
+/// its document.
 pub(crate) fn split(row: &[u8]) -> Result<(&[u8], Id), EngineError> {
     let parts = row.get(PREFIX_BYTES..).and_then(<[u8]>::split_last_chunk);
     let (body, id) = parts.ok_or_else(|| malformed("row of a search index"))?;
@@ -143,7 +145,7 @@ impl Rows {
         Self(prefix.try_into().expect("a header and a number"))
     }
 
-    /// The key that continues with these bytes.
+    /// The engine key that consists of the prefix of the index and `rest`.
     pub(crate) fn at(&self, rest: &[u8]) -> Vec<u8> {
         [&self.0, rest].concat()
     }
@@ -153,8 +155,8 @@ impl Rows {
         &row[PREFIX_BYTES..]
     }
 
-    /// The row of a document under a name: a posting, an entry, vectors or codes.
-    pub(crate) fn of(&self, name: &[u8], id: Id) -> Vec<u8> {
+    /// The engine key of a document's row with this name: a posting, its entry, its vectors or its codes.
+    pub(crate) fn key_of(&self, name: &[u8], id: Id) -> Vec<u8> {
         let id = id.to_be_bytes();
         if !matches!(name[0], WORD | STEM | TAG) {
             return [&self.0, name, &id].concat();
@@ -166,6 +168,6 @@ impl Rows {
     }
 
     pub(crate) fn totals(&self, kind: u8, slot: u16) -> Vec<u8> {
-        self.at(&name(kind, slot, &[]))
+        self.at(&item_name(kind, slot, &[]))
     }
 }

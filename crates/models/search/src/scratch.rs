@@ -20,7 +20,7 @@ use crate::serve::{Served, serve};
 /// The error of a cursor in a transaction or a script.
 pub const NESTED_CURSOR: &str = "ERR cursors work only outside of transactions and scripts";
 
-/// The view has no rows here.
+/// The row prefix under which the index is built. The view has no rows there.
 const SPACE: Space = Space(u32::MAX - 1);
 
 /// A copy of one index, in a single shard that has all slots.

@@ -1,4 +1,10 @@
 //! Finds the matches of a query in one shard, and passes them through the first stage of its plan.
+//!
+//! 1. The inverted index narrows the query down to *candidates*. They are *exact* if all of them are known to match.
+//! 2. Each candidate's *entry* (the index row that lists its indexed values) is read, and tested and scored if
+//!    necessary.
+//! 3. Each match becomes a row of values. The row goes to the first stage's *sink*, which sorts, limits or groups the
+//!    rows.
 
 use bytes::Bytes;
 use quorate_storage::engine::EngineError;
@@ -83,10 +89,11 @@ impl Index<'_> {
         Ok(collected)
     }
 
+    /// The candidates of INKEYS: those of `ids` that are in the index and have not expired.
     fn existing(&self, ids: &[Id]) -> Result<Candidates, EngineError> {
         let mut existing = Vec::new();
         for id in ids.iter().filter(|id| self.is_visible(**id)) {
-            existing.extend(self.view.get(&self.rows.of(&[ENTRY], *id))?.and(Some(id)));
+            existing.extend(self.view.get(&self.rows.key_of(&[ENTRY], *id))?.and(Some(id)));
         }
         Ok(Candidates {
             ids: existing,

@@ -1,4 +1,9 @@
-//! Answers one message of a node (`rounds`) from a snapshot of a shard.
+//! A shard's side of the commands that read a search index: answers one message of a client's node, from a snapshot.
+//!
+//! A shard that has all slots runs the whole command at once (`Round::Whole`). Otherwise the node asks all shards in
+//! *rounds*: for their statistics (`Describe`), for their best rows (`Select`), and for the documents of the reply
+//! (`Load`). Only the snapshot is kept between rounds, so each message repeats the command, which is parsed and
+//! planned again.
 
 use bytes::Bytes;
 use quorate_model_common::Txn;

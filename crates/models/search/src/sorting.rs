@@ -1,12 +1,13 @@
-//! Finds the first matches in the order of a numeric field by its postings, which are in that order. The entries of the other
-//! matches are then not read.
+//! A shortcut for SORTBY with LIMIT on a numeric field. The field's *postings* (one index row for each number and
+//! document) are sorted by number, so a scan from one end finds the first matches. The other matches then need not be
+//! read and sorted.
 
 use quorate_storage::engine::EngineError;
 
 use crate::candidates::{CANDIDATES_MAX, POSTINGS_PER_ENTRY};
 use crate::entry::Entry;
 use crate::index::Index;
-use crate::rows::{Id, NUMBER, SORT_KEY, end_of, name, split};
+use crate::rows::{Id, NUMBER, SORT_KEY, end_of, item_name, split};
 
 /// The first rows in the order of a numeric field.
 #[derive(Clone, Copy, Debug)]
@@ -17,8 +18,9 @@ pub(crate) struct Top {
 }
 
 impl Index<'_> {
-    /// The first among `matches`, which stands for all documents if it is `None`, and those that tie with the last of them. They
-    /// are in the order of their ids. `None` if it is quicker to read all matches, or if too few have the field.
+    /// The first `top.count` of `matches` in the field's order, plus any that tie with the last, sorted by id.
+    /// `matches` is `None` if all documents match. Returns `None` if it is quicker to read all matches, or if too few
+    /// have the field.
     pub(crate) fn top(&self, top: Top, matches: Option<&[Id]>) -> Result<Option<Vec<Id>>, EngineError> {
         let documents = self.totals.documents as usize;
         let match_count = matches.map_or(documents, <[Id]>::len).max(1);
@@ -30,8 +32,8 @@ impl Index<'_> {
             return Ok(None);
         }
         let (start, sort_key) = (
-            self.rows.at(&name(NUMBER, top.field, &[])),
-            name(SORT_KEY, top.field, &[]),
+            self.rows.at(&item_name(NUMBER, top.field, &[])),
+            item_name(SORT_KEY, top.field, &[]),
         );
         let postings = match top.is_descending {
             true => self.view.scan_reverse(&start, &end_of(&start)),

@@ -154,7 +154,7 @@ fn remove(
     rows_left: &mut usize,
 ) -> Result<Option<Bytes>, EngineError> {
     let (rows, ids) = (Rows::new(shard.space, index), ids_of(&shard.slots));
-    let [first, end] = [ids.start, ids.end].map(|id| rows.of(&[ENTRY], id));
+    let [first, end] = [ids.start, ids.end].map(|id| rows.key_of(&[ENTRY], id));
     // After a split, the position may lie outside of the shard.
     let (start, mut entries, mut next) = (rows.at(from).clamp(first, end.clone()), Vec::new(), None);
     txn.visit(&start, &end, &mut |row, entry| {

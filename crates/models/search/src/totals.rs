@@ -1,7 +1,10 @@
 //! Sums over the documents of an index, for FT.INFO, for scores, and to tell whether what is cached is current.
 //!
-//! They are kept for each slot, so that a split can divide them, and for each *group* of slots, so that a query reads few
-//! rows. A group that a shard's border cuts has a row on each side.
+//! They are kept for each slot, so that a split can divide them, and for each *group* of 128 hash slots, so that a query
+//! reads few rows. A group that a shard's border cuts has a row on each side.
+//!
+//! A write subtracts the totals of the document's old *entry* (the row that lists its indexed values) and adds those
+//! of the new one.
 
 use std::ops::Range;
 
@@ -29,7 +32,8 @@ pub(crate) struct Totals {
     pub(crate) entry_bytes: u64,
     /// The size of the vectors with their codes.
     pub(crate) vector_bytes: u64,
-    /// The sum of the hashes of the entries. An entry has its key, and the hashes of its vectors.
+    /// The sum of the hashes of the entries, by which the cache notices that a document has changed. An entry
+    /// includes its document's key, and the hashes of its vectors.
     pub(crate) fingerprint: u128,
 }
 

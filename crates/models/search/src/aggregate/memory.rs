@@ -1,4 +1,5 @@
-//! Bounds what one query holds, whatever it matches.
+//! Limits the memory and the computation of one search query, however many documents it matches. If several shards
+//! send their results to one node, each gets a share of the limit in proportion to its documents.
 
 use std::cell::Cell;
 
@@ -41,7 +42,8 @@ impl Memory {
         self.bytes_max
     }
 
-    /// Says that the query now holds so much.
+    /// Fails if `bytes`, the total that the query now holds, exceeds its limit. Otherwise claims that memory from the
+    /// node.
     pub(crate) fn check(&self, bytes: usize) -> Result<(), Refusal> {
         if bytes > self.bytes_max {
             refuse!(

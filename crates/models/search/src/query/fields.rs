@@ -5,7 +5,7 @@ use super::{Node, Scope};
 use crate::error::{Refusal, refuse, shown};
 use crate::geo::Circle;
 use crate::number::float;
-use crate::rows::{MISSING, name};
+use crate::rows::{MISSING, item_name};
 use crate::schema::{Field, Kind};
 use crate::text::unescaped;
 
@@ -35,7 +35,7 @@ impl<'a> Parser<'a> {
         self.text.expect(")")?;
         match field {
             Some((number, field)) if field.indexes_missing => {
-                Ok(Node::Item(name(MISSING, number, &[]), None))
+                Ok(Node::Item(item_name(MISSING, number, &[]), None))
             }
             Some((_, field)) => {
                 refuse!(

@@ -1,4 +1,7 @@
-//! Terms that stand for many words or tags.
+//! Query terms that stand for many words or tags: `abc*`, `*abc`, `*abc*`, wildcards and fuzzy terms.
+//!
+//! A pattern is matched against the names of *items*, the words and tags as the index stores them. Such a name is a
+//! *head* (a byte for the kind, and for a tag two more for the field), followed by the text.
 
 use wildmatch::WildMatch;
 

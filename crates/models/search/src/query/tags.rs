@@ -4,7 +4,7 @@
 use super::Node;
 use super::parse::{Parser, check_indexes_empty, joined};
 use crate::error::{Refusal, refuse};
-use crate::rows::{TAG, name};
+use crate::rows::{TAG, item_name};
 use crate::schema::{Field, Kind};
 use crate::text::{folded, unescaped};
 
@@ -22,7 +22,7 @@ impl Parser<'_> {
     fn tag(&mut self, field: Option<(u16, &Field)>) -> Result<Node, Refusal> {
         self.text.widen()?;
         self.text.skip_spaces();
-        let head = name(TAG, field.map_or(0, |(number, _)| number), &[]);
+        let head = item_name(TAG, field.map_or(0, |(number, _)| number), &[]);
         let folds = !field.is_some_and(|(_, field)| {
             matches!(
                 field.kind,

@@ -1,4 +1,8 @@
-//! Reads the codes of a field's vectors, from the cache if they fit it. It has a block for each group of slots.
+//! Reads the *codes* of a field's vectors: the compressed copies that a vector search scans.
+//!
+//! They come in *blocks*, each with sorted document ids and one code of a fixed size for each. The cache has a block
+//! for each group of 128 hash slots, which is valid while the group's *fingerprint* (a hash of its indexed data)
+//! stays the same. A group that is too large for the cache is read from the engine in pages.
 
 use std::ops::Range;
 
@@ -7,7 +11,7 @@ use quorate_storage::engine::EngineError;
 use super::Probe;
 use crate::cache::Block;
 use crate::index::Index;
-use crate::rows::{CODE, Id, hash, ids_of, name, split};
+use crate::rows::{CODE, Id, hash, ids_of, item_name, split};
 use crate::totals::group_of;
 
 /// How many bytes of codes are read at a time if they are not cached.
@@ -21,7 +25,10 @@ impl Index<'_> {
         is_needed: impl Fn(Range<Id>) -> bool,
         mut take: impl FnMut(&Block) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (code_bytes, name) = (probe.field.code_bytes(), hash(&name(CODE, probe.number, &[])));
+        let (code_bytes, column) = (
+            probe.field.code_bytes(),
+            hash(&item_name(CODE, probe.number, &[])),
+        );
         for (first_slot, totals) in self.groups.iter().filter(|(_, totals)| totals.vector_bytes > 0) {
             let slots = group_of(&self.shard.slots, *first_slot);
             let mut ids = ids_of(&slots);
@@ -30,7 +37,7 @@ impl Index<'_> {
             }
             let count_max = totals.vector_bytes as usize / (probe.field.bytes() + code_bytes);
             if count_max <= self.cache.ids_max(code_bytes) {
-                let key = (self.id, name, slots.start);
+                let key = (self.id, column, slots.start);
                 let read = |ids, block: &mut Block| self.read_codes(probe, ids, usize::MAX, block).map(drop);
                 take(&*self.block_of_group(key, &slots, totals.fingerprint, read)?)?;
                 continue;
@@ -52,10 +59,10 @@ impl Index<'_> {
         bytes: usize,
         block: &mut Block,
     ) -> Result<Id, EngineError> {
-        let (name, mut next) = (name(CODE, probe.number, &[]), ids.end);
+        let (name, mut next) = (item_name(CODE, probe.number, &[]), ids.end);
         self.view.visit(
-            &self.rows.of(&name, ids.start),
-            &self.rows.of(&name, ids.end),
+            &self.rows.key_of(&name, ids.start),
+            &self.rows.key_of(&name, ids.end),
             &mut |row, codes| {
                 let (_, id) = split(row)?;
                 if block.values.len() >= bytes {

@@ -1,4 +1,8 @@
 //! Finds the documents of a shard whose vectors are nearest to a query's, or within a radius.
+//!
+//! The *probe* is the query's vector. Each stored vector has a *code*, a compressed copy that gives a lower *bound*
+//! of its distance from the probe. A search scans the codes, and reads the full vector only where the bound is low
+//! enough. For an *approximate* field (HNSW with many dimensions), the bound is only very likely to hold.
 
 use std::collections::BinaryHeap;
 
@@ -6,9 +10,9 @@ use bytes::Bytes;
 use quorate_storage::engine::EngineError;
 
 use super::Probe;
-use crate::cache::{among, places};
+use crate::cache::{positions_of, positions_within};
 use crate::index::Index;
-use crate::rows::{Id, VECTOR, name};
+use crate::rows::{Id, VECTOR, item_name};
 use crate::value::Value;
 
 /// Scanning so many bytes of codes takes about as long as reading a row.
@@ -74,7 +78,7 @@ impl Index<'_> {
     pub(crate) fn distance(&self, probe: &Probe, id: Id) -> Result<Option<f64>, EngineError> {
         let stored = self
             .view
-            .get(&self.rows.of(&name(VECTOR, probe.number, &[]), id))?;
+            .get(&self.rows.key_of(&item_name(VECTOR, probe.number, &[]), id))?;
         Ok(stored.map(|stored| probe.distance(&stored)))
     }
 
@@ -83,6 +87,7 @@ impl Index<'_> {
         let mut ids = Vec::new();
         self.scan_codes(probe, None, radius, |id, _| {
             ids.push(id);
+            // No bound is at most NaN, so that limit rejects all further documents.
             Ok(if ids.len() > limit { f64::NAN } else { radius })
         })?;
         Ok(ids)
@@ -179,15 +184,16 @@ impl Index<'_> {
         let count = candidates.map_or(self.totals.documents as usize, <[Id]>::len);
         self.view
             .charge((count * (code_bytes + BYTES_PER_CODE) / BYTES_PER_ROW) as u64)?;
-        let is_needed = |ids| candidates.is_none_or(|candidates| !among(candidates, ids).is_empty());
+        let is_needed =
+            |ids| candidates.is_none_or(|candidates| !positions_within(candidates, ids).is_empty());
         self.for_each_block(probe, is_needed, |block| {
             bounds.clear();
             picked.clear();
             let ids = match (candidates, block.ids.first().zip(block.ids.last())) {
                 (Some(candidates), Some((first, last))) => {
-                    let own = Vec::from_iter(places(
+                    let own = Vec::from_iter(positions_of(
                         &block.ids,
-                        &candidates[among(candidates, *first..last + 1)],
+                        &candidates[positions_within(candidates, *first..last + 1)],
                     ));
                     let codes = own
                         .iter()
