@@ -4,6 +4,10 @@
 //! rows is final. From the first one that misses a row, the pass continues only to discover further misses,
 //! so that one round trip can fetch them all.
 //!
+//! A *batch* is the transactions that a coordinator commits together, in one two-phase commit. It runs them on copies
+//! of the shards' rows. Reading a row that is not fetched yet is a *miss*, and a *need* is a row, a range or a lock
+//! to request from a shard before the next pass.
+//!
 //! Codes such as O4 name rules in `docs/internals/rules.md`.
 
 use std::cell::{Cell, RefCell};
@@ -76,6 +80,7 @@ pub struct BatchExecutor {
     /// reports them.
     pub panics: Vec<EngineError>,
     written: Written,
+    /// How many passes have run since a transaction last became final.
     stalls: u32,
     /// Whether the next transaction has run without a miss, but at a time that was outdated.
     awaits_new_time: bool,
@@ -83,6 +88,7 @@ pub struct BatchExecutor {
     reads: BTreeMap<Region, RowRange>,
 }
 
+/// The results of the transactions that are final.
 #[derive(Debug, Default)]
 struct Written {
     ran: Vec<Ran>,
@@ -98,6 +104,7 @@ struct Written {
     counts: KeyCounts,
 }
 
+/// The result of one transaction, apart from its changed rows.
 #[derive(Debug)]
 struct Ran {
     effects: Effects,
@@ -206,14 +213,14 @@ impl BatchExecutor {
                 let slots = BTreeSet::from_iter(needs.iter().map(Need::slot));
                 needs.extend(slots.into_iter().map(|slot| Need::Shards(slot..slot + 1)));
             }
-            let counts = needs.is_empty() && missed.is_empty() && recent.is_none();
-            if !counts {
+            let is_final = needs.is_empty() && missed.is_empty() && recent.is_none();
+            if !is_final {
                 missed.push(needs);
             }
             let mut is_last = false;
             if let Some(mut attempt) = attempt {
-                self.panics.extend(attempt.damage.take().filter(|_| counts));
-                if counts
+                self.panics.extend(attempt.damage.take().filter(|_| is_final));
+                if is_final
                     && !self
                         .precedence
                         .admits(transactions, at, (&attempt.changes, are_only_pushed.get()))
@@ -228,13 +235,14 @@ impl BatchExecutor {
                     || has_copies
                     || attempt.writes(FLUSHED)
                     || attempt.writes(unsharded::TABLE);
-                self.is_full = is_last && counts;
+                self.is_full = is_last && is_final;
                 for (row, value) in attempt.changes.iter().filter(|_| !is_last) {
                     txn.change(row.clone(), value.clone());
                 }
                 // A large transaction waits for the next batch, because together they might not fit into a log entry.
                 // And a copy is made from the rows as they were before the batch (C23).
-                if counts && (bytes <= limits::current().batch && !has_copies || self.written.ran.is_empty())
+                if is_final
+                    && (bytes <= limits::current().batch && !has_copies || self.written.ran.is_empty())
                 {
                     self.written.add(attempt);
                     self.awaits_new_time = false;

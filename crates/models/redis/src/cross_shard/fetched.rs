@@ -29,9 +29,11 @@ pub struct Fetched {
     pub(super) listed: BTreeMap<Bytes, Bytes>,
     /// The ranges whose rows are all known, as a map from start to end. No two are adjacent.
     ranges: BTreeMap<Bytes, Bytes>,
-    /// This and `verdicts` are by the [tag](tags) of the shard that was asked. For a database with a dedicated shard,
-    /// the shard of slot 0 answers too.
+    /// The stored outcome, if any, of each exactly-once write that was looked up. The `u8` here and in `verdicts` is
+    /// the [tag](tags) of the shard that was asked: the number of a database if the shard has only that one, and
+    /// otherwise 0. For such a database, the shard of slot 0 answers too.
     sessions: BTreeMap<(u8, SessionName), Option<Outcome>>,
+    /// The shards' answers about the keys of WATCH.
     verdicts: BTreeMap<(u8, WatchedKey), u128>,
     /// No locked key, and no collection in a locked slot, has a higher generation (the number in the keys of its rows).
     pub(super) generation: u64,
@@ -113,10 +115,12 @@ impl Fetched {
         }
     }
 
+    /// Counts the memory of a row.
     fn note(&mut self, row: &[u8], value: Option<&Bytes>) {
         self.bytes += ROW_BYTES + row.len() + value.map_or(0, Bytes::len);
     }
 
+    /// Records that all rows in `[start, end)` are known, and merges the ranges that this touches.
     fn cover(&mut self, start: Bytes, end: Bytes) {
         if start >= end {
             return;

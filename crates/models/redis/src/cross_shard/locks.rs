@@ -1,4 +1,5 @@
-//! Which [`Lock`] protects what, and which locks conflict. Coordinators and shards must agree on both (C1).
+//! Which [`Lock`] of a cross-shard transaction protects which rows, and which locks conflict. The shards and the coordinators,
+//! which run such transactions in *batches*, must agree on both (C1).
 //!
 //! | rows | lock |
 //! | --- | --- |
@@ -8,9 +9,9 @@
 //! | a list or count of keys, and the catalog of search indexes | the shard |
 //! | the databases 1 to 15 | the slot under which they are stored |
 //!
-//! A shard gives out generations when it applies an entry, and a batch on the coordinator. Both count up from the
-//! shard's last one, and only the slot in a row's key tells their rows apart. So while a batch has a new generation in
-//! a slot, nobody else may write there (C18).
+//! A shard allocates generations when it applies a log entry, and a coordinator does so when it runs a batch. Both count
+//! up from the shard's last one, so they may pick the same number, and only the slot in a row's key tells their rows
+//! apart. So while a batch has a new generation in a slot, nobody else may write there (C18).
 //!
 //! Codes such as C1 name rules in `docs/internals/rules.md`.
 
@@ -102,7 +103,7 @@ fn at(ScanPosition { slot, hash }: ScanPosition) -> Lock {
     Lock::Key { slot, hash }
 }
 
-/// The lock of a row without its space; `None` if it has none of its own.
+/// The lock of a row, given by its engine key without the shard's prefix; `None` if it has no lock of its own.
 #[must_use]
 pub fn of_row(row: &[u8]) -> Option<Lock> {
     match row.split_first()? {

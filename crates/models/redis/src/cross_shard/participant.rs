@@ -1,7 +1,27 @@
 //! The shard's side of fetching rows for a cross-shard transaction (rules C).
 //!
-//! Spaces differ between stores, so the coordinator names rows without their space. This module maps such
-//! names to slots and engine keys, and reads the rows.
+//! A *coordinator* runs such transactions on copies of the shards' *rows*, the key-value pairs of the storage engine.
+//! It asks for rows by name. This module finds the slot and the engine key that belong to a name, and reads the rows.
+//! A name has up to four forms:
+//!
+//! ```text
+//! filtered     '*' length:u8 pattern kind rest   in the ranges of KEYS and SCAN, whose pattern the shard applies
+//!   | real_name, Filter::split                   (back: Filter::name)
+//! real         kind rest                         as the coordinator knows the row, with its tag
+//!   | untagged                                   (back: tags::toggle_row)
+//! untagged     kind rest
+//!   | Fetcher::engine_key                        (back: cut the space out)
+//! engine key   kind space:u32 rest               as this store has the row
+//! ```
+//!
+//! - `kind` is one byte. For database 0's keys (`DATA`), the elements of its large values (`ELEMENT`) and its markers
+//!   of deleted ones (`GARBAGE`), `rest` begins with the slot as a big-endian `u16`.
+//! - A *space* is the number that separates a shard's rows from others in a store's engine. It differs between
+//!   stores, so it is never sent.
+//! - The databases 1 to 15 are not divided by slot, and have their own kinds of rows (`unsharded`). Each is in the
+//!   shard of slot 0 or in a shard of its own. Two such shards may use the same names, so in the latter case the
+//!   database's number is XORed into one byte of the name as a *tag*. The tag also gives the pseudo-slot by which
+//!   that shard is addressed. All other rows have tag 0, which changes nothing.
 //!
 //! The rules are listed in `docs/internals/rules.md`.
 
@@ -26,12 +46,13 @@ pub use crate::layout::tags::untagged;
 /// The overhead charged per row, so that a byte budget also limits the number of small rows.
 const ROW_BYTES: usize = 64;
 
-/// The slot that a row belongs to; `None` if it belongs to the whole shard.
+/// The slot of a row, given by its real name; `None` if it belongs to the whole shard.
 #[must_use]
 pub fn slot_of_row(row: &[u8]) -> Option<u16> {
     let (kind, body) = row.split_first()?;
     match *kind {
         DATA | ELEMENT | GARBAGE | COUNT | CATALOG => body.first_chunk().copied().map(u16::from_be_bytes),
+        // The name is `EXPIRY deadline:u64 key`.
         EXPIRY => body.get(size_of::<u64>()..).map(slot_of),
         kind => unsharded::KINDS
             .contains(&kind)
@@ -39,7 +60,8 @@ pub fn slot_of_row(row: &[u8]) -> Option<u16> {
     }
 }
 
-/// Whether all rows of database 0 among these effects belong to these slots.
+/// Whether all rows of database 0 that a script has changed belong to these slots. `effects` is the result of running
+/// the script at a shard's leader.
 #[must_use]
 pub fn is_within(effects: &Ran, slots: &Range<u16>) -> bool {
     let rows = effects.changes.iter().map(|(row, _)| row);
@@ -56,9 +78,12 @@ pub fn slots_of_range(range: &RowRange) -> Option<Range<u16>> {
         let slot = tags::slot(tags::of_row(start));
         return unsharded::KINDS.contains(&kind).then_some(slot..slot + 1);
     }
+    // Bytes 1 and 2 of a bound are its slot. A shorter bound is padded with zeros.
     let slot_at =
         |bound: &[u8]| u16::from_be_bytes([1, 2].map(|at| bound.get(at).copied().unwrap_or(0))).min(SLOTS);
     let end = match end.first() {
+        // The end is exclusive. If it is only `kind slot`, the range has no row of that slot. If it is longer, the
+        // range reaches into the slot.
         Some(same) if *same == kind => slot_at(end) + u16::from(end.len() > 3),
         _ => SLOTS,
     };
@@ -70,13 +95,17 @@ pub fn slots_of_range(range: &RowRange) -> Option<Range<u16>> {
 #[must_use]
 pub fn slot_of_key_row(encoded: &[u8]) -> Option<u16> {
     match *encoded {
+        // The kind, four bytes of space, and the slot.
         [DATA, _, _, _, _, high, low, ..] => Some(u16::from_be_bytes([high, low])),
         _ => None,
     }
 }
 
-/// The key of the row that holds a cross-shard batch's prepared writes. `space` is the shard's session space (the row
-/// prefix that a flush keeps). The batches of one lane share a key, so that deleted rows do not pile up.
+/// The engine key of the row that holds the writes of a batch of transactions between the two phases of its commit.
+/// `space` is the shard's session space (the row prefix that a flush keeps).
+///
+/// A coordinator runs several batches at once, each in a numbered *lane*. A lane has one batch at a time, so its
+/// batches reuse one key, and deleted rows do not pile up in the engine. Lane 0 occurs only in old logs.
 #[must_use]
 pub fn prepared_key(space: Space, batch: BatchId) -> Vec<u8> {
     let mut key = prefix_of(PREPARED, space);
@@ -125,6 +154,7 @@ impl<'a> Fetcher<'a> {
         for row in rows {
             if slot_of_row(row).is_some_and(|slot| self.slots.contains(&slot)) {
                 let stored_as = untagged(row.clone());
+                // Some names are not stored rows, but requests to count keys.
                 let value = match CountRequest::of(&stored_as) {
                     Some(question) => question.answer(self.view, self.spaces, self.slots.clone())?,
                     None => self.view.get(&self.engine_key(row[0], &stored_as))?,
@@ -138,7 +168,8 @@ impl<'a> Fetcher<'a> {
         Ok(found)
     }
 
-    /// Reads this shard's part of a range, until the budget is used up. `None` if there is no such part, or its first row does not fit.
+    /// Reads this shard's part of a range, until the budget is used up. The result has the bounds of what was read.
+    /// `None` if there is no such part, or its first row does not fit.
     ///
     /// # Errors
     ///
@@ -175,7 +206,8 @@ impl<'a> Fetcher<'a> {
             };
             if rows.len() >= asked.limit.max(1) as usize || !self.takes(bytes) {
                 if nth == 0 {
-                    // An answer without rows would pass for a useful one, and so cost the coordinator a pass.
+                    // The coordinator would take an answer without rows for progress, and run its transactions again
+                    // for nothing.
                     return Ok(None);
                 }
                 if asked.is_descending {
@@ -189,6 +221,7 @@ impl<'a> Fetcher<'a> {
             if !is_admitted {
                 continue;
             }
+            // The command needs only the key's type and deadline, so the string at the end of the value is cut off.
             if asked.omits_strings && [DATA, unsharded::KEY].contains(&kind) {
                 let stored = Stored::decode(&value)?;
                 if stored.kind == Kind::String && !stored.is_chunked {
@@ -228,7 +261,8 @@ impl<'a> Fetcher<'a> {
         (start < end).then_some((start, end))
     }
 
-    /// Adds the space to a range bound. A bound of another row kind stands for the end of `kind`.
+    /// Inserts the shard's space into an untagged name or range bound. A bound of another row kind stands for the end
+    /// of `kind`. The databases 1 to 15 are in the session space, so that a flush of database 0 keeps them.
     fn engine_key(&self, kind: u8, bound: &[u8]) -> Vec<u8> {
         let space = if unsharded::KINDS.contains(&kind) {
             self.spaces.sessions

@@ -3,6 +3,13 @@
 //! A row's key in the storage engine is a byte for its kind, a four-byte *space*, and the rest. The space is a shard's
 //! prefix, and differs between stores, so rows travel without it. The coordinator puts the rows that it fetches into the
 //! space `FETCHED`.
+//!
+//! ```text
+//! engine key            kind:u8 space:u32 rest
+//! name of a key         DATA slot:u16 hash:u32 key
+//! name of an element    ELEMENT slot:u16 generation:u64 ...      in database 0
+//!                       unsharded::ELEMENT generation:u64 ...    in the databases 1 to 15
+//! ```
 
 use bytes::Bytes;
 

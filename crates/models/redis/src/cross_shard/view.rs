@@ -4,6 +4,11 @@
 //! The value of a missed key is guessed, so that one pass finds many misses: whatever value a key has, the database is in
 //! a valid state. That is not true of the elements of a collection, so reading one
 //! [fails](crate::keys::misses), and so does a scan where it leaves the fetched range.
+//!
+//! Commands pass engine keys, which are `kind:u8 space:u32 rest`. The *space* is a shard's row prefix; here all
+//! fetched rows appear in the space `FETCHED`, and any other is the empty one after a flush. Fetched rows and needs
+//! are named without it. The elements of a large value are separate rows, whose names have a *generation*: a number
+//! that the value gets when it becomes large.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,8 +51,8 @@ const DESCENT_PASSES: u32 = 6;
 /// Once the names of the missed rows add up to this size, a further miss aborts the run.
 const MISSED_BYTES_MAX: usize = 4 << 20;
 
-/// A collection's prefix with the first byte of the row name, which tells its parts apart, and whether it is
-/// read backwards.
+/// A part of a collection that is scanned: the collection's prefix plus the next byte of the row name, and whether
+/// the scan runs backwards.
 pub(super) type Region = (Bytes, bool);
 
 /// The last range that was read in a region, and the number of rows read there in total.
@@ -137,11 +142,11 @@ impl<'a> PartialView<'a> {
         if collection_of(&range.start).is_none() {
             return self.miss(Need::Range(range));
         }
-        let goes_on = self.affords_miss(&range.start);
+        let may_continue = self.affords_miss(&range.start);
         if self.missed_regions.borrow_mut().insert(region.clone()) {
             self.note(Need::Range(range));
         }
-        if goes_on { missed_element() } else { missed() }
+        if may_continue { missed_element() } else { missed() }
     }
 
     /// Asks for the elements on both sides of the first one that was missed, for a transaction that walks a collection in small steps.
@@ -235,6 +240,7 @@ impl<'a> PartialView<'a> {
                 .and_then(|value| Stored::decode(value).ok())
                 .is_some_and(|stored| generations_of(&stored).any(is_new)),
             layout::ELEMENT | layout::GARBAGE => {
+                // The name begins with `kind:u8 slot:u16 generation:u64`.
                 (row[3..].first_chunk()).is_some_and(|generation| is_new(u64::from_be_bytes(*generation)))
             }
             _ => false,
