@@ -1,5 +1,8 @@
 //! The connection of a subscription. It is read only when the application asks for a message, so nothing piles up in
 //! the client. If the application is too slow, the node closes the connection.
+//!
+//! Replies to SUBSCRIBE and UNSUBSCRIBE arrive among the published messages. If the node is silent for `silence_max`,
+//! the listener sends a PING; after as long again, the read fails.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -7,7 +10,7 @@ use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
 use quorate_client_core::{AttemptEnd, Route};
-use quorate_resolver::SLOW;
+use quorate_resolver::SLOW as LOOKUP_MAX;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{timeout, timeout_at};
 
@@ -41,7 +44,8 @@ impl fmt::Debug for Listener {
 }
 
 impl Pool {
-    /// Connects and sends commands that each subscribe to one topic. If all are confirmed, the connection is `kept`.
+    /// Connects and sends commands that each subscribe to one topic. Once the node has replied, the connection is
+    /// stored in `kept`, even if the reply is an error.
     pub(crate) async fn listen(
         &self,
         route: &Route,
@@ -50,7 +54,8 @@ impl Pool {
         kept: &mut Option<Listener>,
     ) -> AttemptEnd {
         let begun = Instant::now();
-        let socket = match self.open(&route.addr, SLOW, until).await {
+        // The DNS lookup gets only a short time, because the caller can try another node.
+        let socket = match self.open(&route.addr, LOOKUP_MAX, until).await {
             Ok(socket) => socket,
             Err(not_opened) => return not_opened.into(),
         };
@@ -75,16 +80,17 @@ impl Pool {
 }
 
 impl Listener {
-    /// Sends commands that have one reply each. Returns the first error, or the last reply.
+    /// Changes the subscriptions: sends the (un)subscribe commands in `frame`, which have one reply each. Returns the
+    /// first error, or the last reply. Messages that arrive meanwhile are queued in `early`.
     pub(crate) async fn change(&mut self, frame: &Frame) -> io::Result<Reply> {
         self.send(&frame.bytes).await?;
-        let mut left = frame.queued;
+        let mut replies_before_last = frame.queued;
         loop {
             match self.read().await? {
                 reply if is_of_kind(&reply, b"message") => self.early.push_back(reply),
                 reply if is_pong(&reply) => {}
-                reply if left == 0 || matches!(reply, Reply::Error(_)) => return Ok(reply),
-                _ => left -= 1,
+                reply if replies_before_last == 0 || matches!(reply, Reply::Error(_)) => return Ok(reply),
+                _ => replies_before_last -= 1,
             }
         }
     }
@@ -107,6 +113,7 @@ impl Listener {
         timeout(self.silence_max, send).await?
     }
 
+    /// The next reply or message of any kind. Sends a PING if the node is silent.
     async fn read(&mut self) -> io::Result<Reply> {
         loop {
             let decoded = resp::decode(&self.input[self.taken..]);

@@ -1,10 +1,16 @@
-//! The catalog of commands that ACL rules can name, with their categories.
+//! The commands that ACL rules can name, with their categories. There are three classes:
 //!
-//! It has all commands of Redis 7.0, including those that Quorate lacks, so that rules written for Redis are accepted
-//! and listed in the same way. Commands on keys declare their own categories; the others are in `categories.txt`.
+//! | class | commands | allowed, unless a rule names the command |
+//! | --- | --- | --- |
+//! | [`COMMANDS`], the *catalog* | those of Redis 7.0 | by the rules for its categories |
+//! | [`OWN`] | a fixed list of others, such as `QUORATE` and `SENTINEL` | if one similar command of the catalog is |
+//! | [`LATER`] | newer commands on keys, such as `HGETDEL` and `JSON.GET` | if all similar commands of the catalog are |
 //!
-//! Stored rules are a compressed description relative to this catalog, and all releases must decode them alike. So the
-//! catalog never grows. Newer commands are handled separately, as [`Later`].
+//! The catalog includes the commands that Quorate lacks, so that rules written for Redis are accepted and listed in
+//! the same way. Commands on keys declare their own categories; the others are in `categories.txt`.
+//!
+//! Stored rules are a compressed description relative to the catalog, and all releases must decode them alike. So the
+//! catalog never grows, and a new command joins one of the other classes.
 
 use std::sync::LazyLock;
 
@@ -108,7 +114,7 @@ impl Command {
     }
 }
 
-/// Sorted by name, so a container comes before its subcommands.
+/// The catalog. Sorted by name, so a container such as `client` comes before its subcommands.
 pub(crate) static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
     let declared =
         commands::all().filter(|spec| !is_later(spec) && OWN.iter().all(|(own, _)| *own != spec.name));
@@ -137,10 +143,14 @@ pub(crate) struct Later {
     pub(crate) version: u16,
 }
 
+/// Whether a command was implemented after the catalog was frozen. Each command declares the `Addition` (a set of
+/// features) that brought it, and `Queues`, of cluster version 7, is the last whose commands enter the catalog by
+/// their declarations. A command of Redis 7.0 that was implemented later is in the catalog through `categories.txt`.
 fn is_later(spec: &Spec) -> bool {
     spec.added.version() > Addition::Queues.version()
 }
 
+/// The commands on keys that the catalog lacks.
 pub(crate) static LATER: LazyLock<Vec<Later>> = LazyLock::new(|| {
     let later = |spec: &Spec| {
         let command = Command::of(spec);

@@ -1,4 +1,14 @@
-//! The table of all users, and changes to it. `docs/internals/formats-engine.md` describes its encoding.
+//! The cluster's table of ACL users and etcd roles, and the changes to it. A change yields a new table, which is
+//! stored and sent to every store as a whole, in lines of text:
+//!
+//! ```text
+//! 1 HASH HASH ...                                         the format, and the past values of `requirepass`
+//! NAME <tab> BORN <tab> EXPIRES <tab> FLAGS <tab> RULES   for each user; further selectors and grants follow
+//! ...                                                     then a line for each role
+//! ```
+//!
+//! Changes are numbered, and `BORN` is the number of the one that created the user.
+//! `docs/internals/formats-engine.md` has the details.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +44,8 @@ pub enum Change {
     Etcd(Box<EtcdChange>),
     /// Creates a join token: a user that expires at this wall-clock time.
     Token(Rules, u64),
-    /// The password in a node's settings. Each value is applied only once, so that a restart does not bring back a
-    /// password that was replaced.
+    /// The password from a node's setting `requirepass`. Each value is applied only once, so that a restart does not
+    /// bring back a password that was replaced.
     Setting(Rules),
     /// The users of a backup.
     Restore(Restored),
@@ -73,7 +83,8 @@ pub struct Table {
     /// Each user with its encoded line, so that a change encodes and decodes only the users that it touches.
     users: BTreeMap<Vec<u8>, (Arc<User>, Vec<u8>)>,
     pub(crate) roles: Roles,
-    /// The passwords that [`Change::Setting`] has applied so far.
+    /// The hashes of the `requirepass` values that [`Change::Setting`] has applied, newest first. A value that is
+    /// listed here is not applied again.
     settings: Vec<SlowHash>,
 }
 
@@ -125,7 +136,10 @@ impl Table {
             .then(|| Change::Evict(key_space.clone(), names))
     }
 
-    /// Returns the table with a change applied, as change `number`. Expired join tokens are dropped.
+    /// Returns the table with a change applied. Join tokens that have expired by `wall_ms` are dropped.
+    ///
+    /// `number` is the change's sequence number. A user that the change creates records it, which tells that user
+    /// from a deleted one of the same name.
     ///
     /// # Errors
     /// If the change is refused.
@@ -172,7 +186,9 @@ impl Table {
         Ok(table)
     }
 
-    /// Records `wall_ms` in each user whose rules differ from those in `before`.
+    /// Sets `ruled_ms`, the time at which a user's permissions last changed, to `wall_ms` in each user whose rules
+    /// differ from those in `before`. The stored reply of an exactly-once write is shown to a user only if it cannot
+    /// have lost access to any key since its session began, which this time tells.
     pub fn date_rules(&mut self, before: &Self, wall_ms: u64) {
         for earlier in before.users() {
             if let Some(user) = self
@@ -186,6 +202,7 @@ impl Table {
         }
     }
 
+    /// The user that `rules` names, with them applied. If there is none yet, it is created by change `number`.
     fn with_rules(&self, rules: &Rules, number: u64) -> Result<User, ChangeError> {
         let known = self.get(&rules.user).map(|user| User::clone(user));
         let user = known
@@ -214,7 +231,7 @@ impl Table {
         self.users.remove(name);
     }
 
-    /// Gives each user its roles as they are now.
+    /// Refreshes each user's copy of the permissions of its roles, after the roles have changed.
     pub(crate) fn follow_roles(&mut self) {
         for (user, _) in self.users.values_mut().filter(|(user, _)| !user.roles.is_empty()) {
             let granted = granted_to(&self.roles, user);

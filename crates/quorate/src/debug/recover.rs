@@ -1,5 +1,10 @@
 //! `debug recover`: forces shards to continue with a single replica, working offline on the directories of stopped
 //! stores.
+//!
+//! It is for shards that have lost their Raft majority for good, and may lose acknowledged writes. For each shard it
+//! compares the replicas in the given directories by their [`Standing`]: term, commit index and last log entry. It
+//! chooses the most up-to-date log among those that have every entry known to be committed. With `--yes`, that
+//! replica becomes the shard's only member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -63,6 +68,7 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
     }
     let mut held = Held::new();
     for (at, (offline, reports)) in stores.iter().enumerate() {
+        // These are all shards with a voter on another store. Offline, nothing tells whether that store is alive.
         for shard in without_majority(reports, offline.identity().store) {
             if args.shard.is_empty() || args.shard.contains(&shard.0) {
                 let of = reports.iter().filter(|report| report.shard == shard);
@@ -83,24 +89,28 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
     }
     let (mut rows, mut losses) = (Vec::new(), Vec::new());
     let mut members = BTreeSet::new();
-    let mut others: BTreeMap<ShardId, Vec<Standing>> = BTreeMap::new();
+    // The standings of each shard's usable replicas. The survivor gets a term and an epoch above all of them.
+    let mut standings_by_shard: BTreeMap<ShardId, Vec<Standing>> = BTreeMap::new();
+    // For each of `stores`, the shards that continue with its replica.
     let mut chosen: Vec<Vec<ShardId>> = vec![Vec::new(); stores.len()];
     for (shard, replicas) in &held {
+        // Leaves out the replicas that cannot continue, such as one with a damaged log.
         let sound: Vec<(usize, Standing)> = replicas
             .iter()
             .filter_map(|(at, report)| Standing::of(report).ok().map(|standing| (*at, standing)))
             .collect();
         let standings: Vec<Standing> = sound.iter().map(|(_, standing)| standing.clone()).collect();
-        let goes_on = best(&standings).map(|nth| sound[nth].clone());
+        let survivor = best(&standings).map(|nth| sound[nth].clone());
         let commit = standings.iter().map(|of| of.commit).max();
-        let (row, fate) = match (&goes_on, commit) {
+        let (row, fate) = match (&survivor, commit) {
             (Some((at, standing)), Some(commit)) => {
                 chosen[*at].push(*shard);
                 let store = stores[*at].0.identity().store.0;
+                let (last_index, last_term) = standing.last;
                 let fate = Fate::GoesOn {
                     store,
                     committed: commit.0,
-                    last: standing.last.0.0,
+                    last: last_index.0,
                     lacks: 0,
                     has_missed_changes: false,
                 };
@@ -109,8 +119,8 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
                     "store": store,
                     "committed": commit.0,
                     "applied": standing.applied.0,
-                    "last-index": standing.last.0.0,
-                    "last-term": standing.last.1.0,
+                    "last-index": last_index.0,
+                    "last-term": last_term.0,
                     "voters": standing.voters.iter().map(|(_, store)| store.0).collect::<Vec<_>>(),
                 });
                 (row, fate)
@@ -136,7 +146,7 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
         });
         members.extend(voters);
         rows.push(row);
-        others.insert(*shard, standings);
+        standings_by_shard.insert(*shard, standings);
     }
     let given = BTreeSet::from_iter(stores.iter().map(|(offline, _)| offline.identity().store.0));
     let absent = &members - &given;
@@ -156,11 +166,14 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
                 list(&absent)
             )));
         }
+        // The key spaces, such as Redis's databases 1 to 15, that have a shard of their own in these directories.
         let dedicated = own_shards(stores.iter().flat_map(|(_, reports)| reports));
         for (at, (offline, reports)) in stores.iter_mut().enumerate() {
             let is_chosen = |report: &&ShardReport| chosen[at].contains(&report.shard);
             let of: Vec<&ShardReport> = reports.iter().filter(is_chosen).collect();
-            offline.force(&of, &others, dedicated).map_err(failure)?;
+            offline
+                .force(&of, &standings_by_shard, dedicated)
+                .map_err(failure)?;
         }
     }
     if args.json {

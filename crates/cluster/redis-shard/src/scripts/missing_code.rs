@@ -1,7 +1,13 @@
-//! Completes a request that was made for the shard of slot 0, but has to go to a dedicated shard (I7).
+//! Adds the code of scripts and functions to a request whose database has moved to another shard (I7).
 //!
-//! Scripts and libraries are stored only in the shard of slot 0. A call in one of that shard's databases carries no code,
-//! because the shard looks it up. If the database moves before the call has run, its node must add the code.
+//! The databases 1 to 15 begin in the *home* shard, the one that has slot 0. A split can move a database to a
+//! *dedicated* shard, which holds nothing else. Scripts and libraries are stored only in the home shard, so an
+//! EVALSHA or FCALL for one of its databases carries no code: the shard looks it up. If the database moves before the
+//! call has run, the client's node must supply the code:
+//!
+//! 1. [`obstacle`] finds a call without code, and returns a read that fetches the code from the home shard.
+//! 2. The node holds the request back, and sends that read.
+//! 3. [`FetchedCode::add_to`] patches the code into the request, which the node then sends to the dedicated shard.
 //!
 //! Codes such as I7 name rules in `docs/internals/rules.md`.
 
@@ -19,8 +25,9 @@ use quorate_store::redis_hooks::{Completion, Obstacle};
 /// The most code that is added to one request. A message between nodes has this much room beside the largest request.
 const ADDED_BYTES_MAX: usize = 32 << 20;
 
-/// Examines a request for a dedicated shard. It needs the shard of slot 0 if it reads or changes the stored code, or if its calls
-/// have too much code.
+/// Why a request cannot go to a dedicated shard as it is; `None` if it can. It either lacks code that can be fetched,
+/// or needs the home shard itself, because it reads or changes the stored code, or its calls have too much code. In
+/// that case it runs as a cross-shard transaction.
 pub(crate) fn obstacle(body: &ForwardBody) -> Option<Obstacle> {
     let request = BodyView::of(body)?;
     let calls = || request.scripts().filter(ScriptCall::expects_stored_code);
@@ -61,7 +68,8 @@ impl CodeFetch {
         self.kind.fetch(self.names.iter().cloned())
     }
 
-    /// Decodes the reply; `None` if it is an error.
+    /// Decodes the reply; `None` if it is an error. For each name in order, the reply has a script's text, or the
+    /// digest and the text of a function's library. The text is empty if there is no such code.
     fn decode(self, reply: &Reply) -> Option<FetchedCode> {
         let mut tokens = reply.tokens().peekable();
         if matches!(tokens.peek(), Some(Token::Error(_))) {
@@ -127,7 +135,8 @@ impl FetchedCode {
                 .command(),
             );
         }
-        // Without the flag the call goes to its shard, which replies that the code is unknown.
+        // The code does not exist. The first byte of `caller` has the call's flags: without this one, the call is not held
+        // back again, but goes to its shard, which replies that the code is unknown.
         let mut caller = call.caller.to_vec();
         caller[0] &= !ScriptCall::EXPECTS_STORED_CODE;
         let caller = &Bytes::from(caller);

@@ -6,9 +6,9 @@
 //!
 //! 1. It asks every other voter for its term. Let `lost_term` be the highest, including its own. Whatever the replica
 //!    has forgotten can only matter in terms up to `lost_term`.
-//! 2. It makes `lost_term` durable in the engine, as the *mark*. It then resets its log to the engine's applied
-//!    position, in term `lost_term + 1` and without a vote. Leaders of older terms can no longer count it towards a
-//!    quorum.
+//! 2. It makes `lost_term` durable in the engine, in a record called the *mark*, which keeps the quarantine across
+//!    restarts. It then resets its log to the engine's applied position, in term `lost_term + 1` and without a vote.
+//!    Leaders of older terms can no longer count it towards a quorum.
 //! 3. It follows leaders of newer terms and acknowledges their entries. They were elected without it, so they have
 //!    every committed entry. Once it has durably applied an entry of a term above `lost_term`, so does the replica. The
 //!    mark is removed, and the replica votes again.
@@ -233,6 +233,8 @@ fn ask_terms(host: &mut Host, replica: &Replica) {
             shard,
             from: replica.descriptor().replica,
             to,
+            // A random number for this run of the process. The answer repeats it, so that a delayed answer to a query
+            // from before a restart is ignored: its term may be older than what the replica has lost since.
             process: host.process.number(),
         };
         host.send((store, PeerMessage::TermQuery(query)));
@@ -301,18 +303,20 @@ fn mark_if_answered(host: &mut Host, shards: &mut Shards, replica_index: usize) 
         return Ok(());
     }
     let shard = replica.descriptor().shard;
-    let told = answers
+    let highest_term = answers
         .values()
         .map(|voter| voter.term)
         .fold(replica.raft.term(), Term::max);
     let replica = &mut shards[replica_index];
+    // An interrupted rebuild may have left a mark, which must not be lowered. Reading it may take a background job:
+    // `None` means that the read is still pending, and a later tick polls it again. `earlier` is `None` if there is no mark.
     let Some(earlier) = replica
         .earlier_mark
         .run(host, move |rows| load_mark(rows, shard))?
     else {
         return Ok(());
     };
-    let lost_term = told.max(earlier.unwrap_or_default());
+    let lost_term = highest_term.max(earlier.unwrap_or_default());
     let batch = host.write(vec![mark_record(shard, Some(lost_term))])?;
     let next = Next::StartLogOver(replica.descriptor().replica, lost_term);
     shards[replica_index].start_over();
