@@ -1,5 +1,13 @@
-//! Mutants (deliberate bugs) in admission control, which limits the writes that a leader takes into its log, and in
-//! the timeouts of requests.
+//! Mutants of admission control, which limits the writes that a leader takes into its Raft log, and of request
+//! timeouts.
+//!
+//! A leader admits writes while the estimated cost of the unapplied ones is below its *window*. The others wait,
+//! and their clients take turns. A node has a similar window, in bytes, for the writes that it forwards. A request
+//! times out only when what it waits for makes no progress. A *job* is work on a thread pool.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as A6 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -17,7 +25,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "clients-take-no-turns",
-        breaks: "A6: waiting writes are admitted in the order of their arrival",
+        breaks: "A6: waiting writes are admitted in arrival order, so one client can starve the others",
         suite: "overload",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/api.rs",
@@ -27,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "cost-ignores-stored-values",
-        breaks: "A6: a command on a large key is taken to cost what it did on a small one",
+        breaks: "A6: the cost estimate of a command ignores the size of the stored value",
         suite: "admission",
         check: "a client that asks little does not wait",
         file: "crates/cluster/redis-shard/src/demand.rs",
@@ -37,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "cost-ignores-bytes",
-        breaks: "A6: a long value counts like a short one",
+        breaks: "A6: the cost estimate of a write ignores the length of its value",
         suite: "admission",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/pending/cost.rs",
@@ -57,7 +65,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "window-keeps-its-size",
-        breaks: "A6: the window does not follow the speed of its shard",
+        breaks: "A6: the window does not adapt to how fast its shard applies entries",
         suite: "admission",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/replica/window.rs",
@@ -67,7 +75,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "commit-waits-for-its-turn",
-        breaks: "A7: the end of a lock waits behind the writes of its client",
+        breaks: "A7: a write that releases a lock waits for admission like any other",
         suite: "locks",
         check: "what ends a lock does not wait",
         file: "crates/replication/proto/src/properties.rs",
@@ -97,7 +105,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "one-follower-sets-the-pace",
-        breaks: "A9: a leader waits for its slowest follower",
+        breaks: "A9: a leader throttles writes for its slowest follower, although a majority keeps up",
         suite: "admission",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/replica/progress.rs",
@@ -107,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "forwards-have-no-window",
-        breaks: "A10: a node forwards all that its clients send",
+        breaks: "A10: a node forwards its clients' writes without a limit on the bytes in flight",
         suite: "admission",
         check: "a leader keeps a bounded backlog",
         file: "crates/cluster/store/src/requests/forward_windows.rs",
@@ -147,7 +155,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "waiting-read-times-out",
-        breaks: "O5: a read times out while the threads work off earlier ones",
+        breaks: "O5: a queued read times out although the thread pool is completing earlier ones",
         suite: "overload",
         check: "without faults, no command fails because of load",
         file: "crates/cluster/store/src/store/read_queue.rs",
@@ -187,7 +195,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "job-goes-on-with-a-long-write",
-        breaks: "A6: a job answers a cheap write only after the long one that follows",
+        breaks: "A6: a job delays the answer to a cheap write until it has applied the next, long one",
         suite: "admission",
         check: "a cheap write is answered before",
         file: "crates/cluster/store/src/replica/apply_job.rs",
@@ -197,7 +205,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "neighbor-waits-for-the-majority",
-        breaks: "A9: a leader that is ahead of its majority admits nothing",
+        breaks: "A9: a leader whose majority lags admits no writes at all, not even cheap ones",
         suite: "admission",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/replica/admission.rs",
@@ -207,7 +215,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "leadership-goes-to-a-follower-that-lags",
-        breaks: "A9: a new leader has seconds of entries to apply before it serves",
+        breaks: "A9: leadership is transferred to a follower that has seconds of entries left to apply",
         suite: "admission",
         check: "a client that asks little does not wait",
         file: "crates/cluster/store/src/membership/leaders.rs",
@@ -217,7 +225,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "flush-before-a-vote-is-no-progress",
-        breaks: "O5: the requests for the child of a split fail while its replicas are flushed",
+        breaks: "O5: requests for a split's new shard time out while its replicas are being made durable",
         suite: "admission",
         check: "no command fails because of load",
         file: "crates/cluster/store/src/replica/progress.rs",
@@ -227,7 +235,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "waiting-for-a-script-is-no-saturation",
-        breaks: "operators see nothing of one connection that pipelines long scripts",
+        breaks: "a connection that pipelines long scripts is not reported as saturating its shard",
         suite: "admission",
         check: "a saturated shard names its clients",
         file: "crates/cluster/redis-shard/src/sequencer.rs",
@@ -237,7 +245,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "the-rest-of-a-pipeline-waits-anew",
-        breaks: "operators see nothing of one connection that pipelines many short scripts",
+        breaks: "a connection that pipelines many short scripts is not reported as saturating its shard",
         suite: "admission",
         check: "a saturated shard names its clients",
         file: "crates/cluster/redis-shard/src/sequencer.rs",
@@ -247,7 +255,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "overload",
         name: "hanging-job-is-progress",
-        breaks: "O5: a job that waits for a read that hangs keeps its clients waiting",
+        breaks: "O5: a job whose disk read hangs counts as progress, so its clients never time out",
         suite: "admission",
         check: "a command fails when its job hangs",
         file: "crates/cluster/store/src/host/health.rs",

@@ -1,5 +1,12 @@
-//! Mutants (deliberate bugs) in applying log entries that are long, or *cold* (they need the disk), and in deferring
-//! entries on followers (section A of `docs/internals/rules.md`).
+//! Mutants of applying committed Raft entries.
+//!
+//! A worker's event loop, the *reactor*, applies only entries that fit a work budget and need no disk read. A *job*
+//! on a thread pool applies the others. Either way, an entry's rows and the applied index are one atomic batch of
+//! the storage engine. A follower may *defer* entries to fill a batch, and a leader may answer a committed SET
+//! *early*, before applying it. A *generation* is the unique number in the row keys of a large collection.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as A1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -17,7 +24,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "long-entry-written-behind-its-index",
-        breaks: "A1: the applied index comes before a job's rows, so a restart may lose the entry",
+        breaks: "A1: the applied index is written before a job's rows, so a restart may lose the entry",
         suite: "scenes",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/store/apply.rs",
@@ -27,7 +34,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "long-entry-cut-at-the-budget",
-        breaks: "A1: an entry that passes the budget counts as applied as far as it has come",
+        breaks: "A1: an entry that exceeds the budget counts as applied, although only part of it has run",
         suite: "scenes",
         check: "a long entry is left to a job",
         file: "crates/cluster/store/src/replica/execute.rs",
@@ -97,7 +104,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "generations-kept-over-a-job",
-        breaks: "A2: the replica gives out generations again that a job has given out",
+        breaks: "A2: a replica keeps a stale generation counter after a job, and reuses generations",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/store/apply.rs",
@@ -107,7 +114,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "job-breaks-no-watch",
-        breaks: "A3: watches do not hear of the keys that a job has written",
+        breaks: "A3: a write that a job applies does not break a WATCH of its key",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/apply.rs",
@@ -117,7 +124,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "swap-looks-up-no-watched-key",
-        breaks: "V1: a swap of databases breaks the watch of a key that neither has",
+        breaks: "V1: SWAPDB breaks the WATCH of a key that exists in neither database",
         suite: "holds",
         check: "a cold swap breaks only the watches of keys that it brings",
         file: "crates/models/redis/src/watches/mod.rs",
@@ -127,7 +134,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "gateway-gives-no-more-time",
-        breaks: "O5: a forwarded request times out although its leader is at work on it",
+        breaks: "O5: a forwarded request times out although the leader reports that it is working on it",
         suite: "holds",
         check: "a large read at its leader outlasts its deadline",
         file: "crates/cluster/store/src/requests/forwarding.rs",
@@ -137,7 +144,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "entry-of-a-late-script",
-        breaks: "O1: the entry of a script that was refused as late is proposed for the write before it",
+        breaks: "O1: the entry of a script that has timed out is proposed for the preceding write",
         suite: "holds",
         check: "a large entry of a round is proposed only for its own script",
         file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",
@@ -147,7 +154,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "job-wakes-nobody",
-        breaks: "A3: blocked clients do not hear of the keys that a job has written",
+        breaks: "A3: a write that a job applies does not wake the clients that are blocked on its key",
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/cluster/redis-shard/src/apply.rs",
@@ -157,7 +164,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "job-names-no-changed-keys",
-        breaks: "A3: a job does not find out which keys clients must drop",
+        breaks: "A3: a job does not collect the changed keys, so CLIENT TRACKING invalidates none",
         suite: "scenes",
         check: "what has changed is invalidated",
         file: "crates/cluster/store/src/replica/apply_job.rs",
@@ -177,7 +184,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "read-gives-up-an-answered-set",
-        breaks: "A12: a read that has waited long misses a SET that was answered early",
+        breaks: "A12: a read that reaches its limit for waiting misses a SET that was answered early",
         suite: "holds",
         check: "only reads of its key wait",
         file: "crates/cluster/store/src/replica/reads.rs",
@@ -187,7 +194,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "set-passes-any-write",
-        breaks: "A12: a SET is answered behind a flush, for which reads of other keys do not wait",
+        breaks: "A12: a SET is answered early after an unapplied flush, which reads of other keys then miss",
         suite: "holds",
         check: "a set does not pass",
         file: "crates/cluster/store/src/replica/early_answers.rs",

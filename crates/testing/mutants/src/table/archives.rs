@@ -1,7 +1,11 @@
-//! Mutants (deliberate bugs) in continuous backup: what the archiver reads from shards, the log that is kept
-//! for it, and what it makes of the answers.
+//! Mutants of continuous backup.
 //!
-//! Codes such as Y5 name rules in `docs/internals/rules.md`.
+//! An *archiver* reads the applied Raft entries of every shard in *rounds*, and stamps each round with its own
+//! clock. Replicas keep the log that it has not read yet, within a budget. If entries are lost anyway, the archive
+//! has a *gap*, and no time in it can be restored.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as Y5 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -29,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "archives",
         name: "archive-shows-the-controller",
-        breaks: "Y5: the right to read all keys shows password hashes",
+        breaks: "Y5: an archiver can read the controller's shard, which holds the password hashes",
         suite: "holds",
         check: "the controller is not archived",
         file: "crates/cluster/store/src/model/archive.rs",
@@ -39,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "archives",
         name: "archive-position-ignores-the-term",
-        breaks: "Y7: the entries of another history continue an archive's",
+        breaks: "Y7: an archive is continued from a log that has another term at the last archived index",
         suite: "holds",
         check: "a position of another history is refused",
         file: "crates/cluster/store/src/model/archive.rs",
@@ -49,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "archives",
         name: "archive-holds-no-log",
-        breaks: "Y6: a short absence of the archiver leaves a gap",
+        breaks: "Y6: replicas keep no log for the archiver, so its short absence leaves a gap",
         suite: "holds",
         check: "a new leader has the entries that the archive lacks",
         file: "crates/cluster/store/src/store/log_gc.rs",
@@ -59,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "archives",
         name: "dead-archive-holds-all-log",
-        breaks: "Y6: a dead archive fills a node's memory and disk",
+        breaks: "Y6: the log that is kept for a dead archiver grows without a limit",
         suite: "archives",
         check: "all logs together stay within the budget",
         file: "crates/cluster/store/src/store/archive_hold.rs",
@@ -79,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "archives",
         name: "ended-log-is-only-in-memory",
-        breaks: "Y6: a restart after a merge or a move leaves a gap",
+        breaks: "Y6: a merged or removed replica's log is not kept over a restart, which leaves a gap",
         suite: "archives",
         check: "the archive has no gap",
         file: "crates/cluster/store/src/store/ended_logs.rs",
@@ -109,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "archives",
         name: "round-lacks-a-shard",
-        breaks: "Y5: a round counts although a split's child was not read",
+        breaks: "Y5: a round counts as complete although the new shard of a split was not read",
         suite: "archiver",
         check: "a round that lacks a shard is not complete",
         file: "crates/archive/src/follow/progress/rounds.rs",
@@ -119,7 +123,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "archives",
         name: "archive-splices-a-recovery",
-        breaks: "Y7: the entries after a forced recovery continue those before it",
+        breaks: "Y7: an archive continues across a forced recovery, which may have lost entries",
         suite: "archiver",
         check: "a forced recovery is a break even if the log matches",
         file: "crates/archive/src/follow/progress/entries.rs",
@@ -129,7 +133,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "archives",
         name: "archive-time-passes-a-gap",
-        breaks: "Y7: the times in a gap count as archived",
+        breaks: "Y7: the times in a gap are reported as restorable",
         suite: "archiver",
         check: "a log that is gone stops the time until all shards have new bases",
         file: "crates/archive/src/follow/progress/mod.rs",

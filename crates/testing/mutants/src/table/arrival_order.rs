@@ -1,4 +1,10 @@
-//! Mutants of the rule that a read waits for earlier writes to its keys (R8 in docs/internals/rules.md).
+//! Mutants of the rule that a read at the leader waits for the writes to its keys that arrived before it.
+//!
+//! Such a write may be in the Raft log, or queued after a script. The wait is bounded, so a write that cannot
+//! commit does not fail the read. The *fast path* serves a command at a leader on the client's own thread.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as R8 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 

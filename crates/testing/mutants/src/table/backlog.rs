@@ -1,7 +1,10 @@
-//! Mutants (deliberate bugs) in the garbage collection (*sweeps*) that must keep up with writers, and in
-//! scripts on a full disk.
+//! Mutants of garbage collection, which must keep up with writers, and of scripts on a full disk.
 //!
-//! Codes such as T8 name rules in `docs/internals/rules.md`.
+//! A *sweep* is a log entry that removes expired keys, or the rows of a deleted collection. The leader proposes
+//! sweeps in *cycles*. Each cycle's quota grows with the garbage that clients wrote during the last one.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as T8 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -9,7 +12,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "garbage",
         name: "quota-ignores-deadlines",
-        breaks: "T8: expired keys pile up under fast writers",
+        breaks: "T8: the quota ignores new TTLs, so expired keys pile up under fast writers",
         suite: "holds",
         check: "expiry keeps up",
         file: "crates/cluster/redis-shard/src/expiry/pace.rs",
@@ -19,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "garbage",
         name: "quota-ignores-marks",
-        breaks: "T8: deleted collections pile up under fast writers",
+        breaks: "T8: the quota ignores deleted collections, so they pile up under fast writers",
         suite: "holds",
         check: "deleted collections are freed",
         file: "crates/cluster/redis-shard/src/expiry/pace.rs",
@@ -29,7 +32,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "garbage",
         name: "quota-ignores-rows",
-        breaks: "T8: expired fields pile up under fast writers",
+        breaks: "T8: the quota ignores written rows, so expired hash fields pile up under fast writers",
         suite: "holds",
         check: "expired fields are removed",
         file: "crates/cluster/redis-shard/src/expiry/pace.rs",
@@ -39,7 +42,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "garbage",
         name: "cycles-grow-beside-writers",
-        breaks: "T8: a burst of expired keys holds up the writes of others",
+        breaks: "T8: cycles keep growing while clients write, so a burst of expired keys delays them",
         suite: "holds",
         check: "a burst is swept",
         file: "crates/cluster/redis-shard/src/expiry/pace.rs",
@@ -49,7 +52,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "garbage",
         name: "cycles-wait-for-ticks",
-        breaks: "T8: a burst is removed at a fixed rate per tick",
+        breaks: "T8: each cycle waits for a tick, so a burst of expired keys is removed at a fixed rate",
         suite: "holds",
         check: "a burst is swept",
         file: "crates/cluster/redis-shard/src/expiry/sweeps.rs",

@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in the handling of disks that are slow or hang. Codes such as H2 name rules in
-//! `docs/internals/rules.md`.
+//! Mutants of the handling of disks that are slow or hang.
+//!
+//! A store (node) whose syncs take much longer than its peers' transfers its Raft leaderships away. It refuses new
+//! ones for a *healthy period*, which grows with each relapse. A store whose disk hangs stops its heartbeats to the
+//! controller, which then replaces it like a dead one.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as H2 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -7,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "health",
         name: "only-stalls-are-slow",
-        breaks: "H2: a disk keeps its leaders as long as each sync ends within an election timeout",
+        breaks: "H2: a slow store keeps its leaderships as long as each sync ends within an election timeout",
         suite: "bad-disks",
         check: "a slow store is reported and leads nothing",
         file: "crates/cluster/store/src/host/slow_disk.rs",
@@ -17,7 +23,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "health",
         name: "no-healthy-period",
-        breaks: "H2: leaders return as soon as the disk is quick again",
+        breaks: "H2: a slow store accepts leaderships again as soon as its disk is fast",
         suite: "bad-disks",
         check: "leaders return only after the healthy period",
         file: "crates/cluster/store/src/host/slow_disk.rs",
@@ -87,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "health",
         name: "hung-leader-stays",
-        breaks: "H4: a leader whose disk hangs stays while the other stores wait out their healthy periods",
+        breaks: "H4: a leader whose disk hangs cannot transfer to a store that is in its healthy period",
         suite: "bad-disks",
         check: "leaders leave a hung disk for slow ones",
         file: "crates/cluster/store/src/membership/leaders.rs",
@@ -97,7 +103,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "health",
         name: "removal-waits-for-slow-store",
-        breaks: "H2: a change of members never ends if all that remain are slow",
+        breaks: "H2: a membership change never ends if all remaining members have slow disks",
         suite: "bad-disks",
         check: "a shard gets to where it is wanted",
         file: "crates/cluster/store/src/membership/manage.rs",

@@ -1,4 +1,13 @@
-//! Mutants (deliberate bugs) in the coordinator, which commits batches of cross-shard transactions by two-phase commit.
+//! Mutants of the *coordinator*, which commits cross-shard transactions in *batches*, by two-phase commit.
+//!
+//! It locks and fetches a batch's keys (LockSlots), and runs the commands on the fetched rows in *passes*, until
+//! one misses no row. Shards vote by answering Prepare, or Release if they were only read. The coordinator commits
+//! the decision to its own Raft log, and sends Finish. Keys expire by the clock of their shard's leader. A
+//! *generation* is the unique number in the row keys of a large collection. `docs/internals/transactions.md` has
+//! the details.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as C4 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -6,7 +15,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "vote-ignored",
-        breaks: "C4: a batch commits although one of its holds was broken",
+        breaks: "C4: a batch commits although a shard has voted no, because it has lost a lock",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/batch.rs",
@@ -16,7 +25,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "batch-of-an-old-term",
-        breaks: "C7: a node that coordinates again decides batches under its former term",
+        breaks: "C7: a re-elected coordinator decides batches under its former term",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/mod.rs",
@@ -26,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "aborted-while-running",
-        breaks: "C8: a batch that is under way is called aborted",
+        breaks: "C8: the coordinator tells a shard that a batch has aborted while it is still running",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/leader.rs",
@@ -36,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "aborted-before-catching-up",
-        breaks: "C8: a new coordinator says \"aborted\" before it has applied what it inherited",
+        breaks: "C8: a new coordinator reports an abort before it has applied its predecessor's decisions",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/leader.rs",
@@ -46,7 +55,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "aborted-by-a-predecessor",
-        breaks: "C8: a deposed coordinator calls the batch of a later term aborted",
+        breaks: "C8: a deposed coordinator reports a batch of a later term as aborted",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/leader.rs",
@@ -86,7 +95,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "repeat-in-one-batch",
-        breaks: "C10: two attempts at a write run in the same batch",
+        breaks: "C10: a write and its retry both run if they are in the same batch",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/admission.rs",
@@ -96,7 +105,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "reply-before-the-decision",
-        breaks: "C11: clients hear of a commit that is only proposed",
+        breaks: "C11: clients get their replies when the decision is proposed, before it is committed",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/batch.rs",
@@ -106,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "reply-before-the-votes",
-        breaks: "C11: a batch that only reads replies before its holds are confirmed",
+        breaks: "C11: a read-only batch replies before the shards have confirmed that its locks still hold",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/batch.rs",
@@ -116,7 +125,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "guess-counts",
-        breaks: "C4: a run that has guessed at a row counts",
+        breaks: "C4: the result of a pass is used although it has guessed the value of a missing row",
         suite: "transactions",
         check: "transactions are strictly serializable",
         file: "crates/models/redis/src/cross_shard/executor.rs",
@@ -136,7 +145,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "batch-reuses-generations",
-        breaks: "A batch counts generations without regard to its shards' counts",
+        breaks: "a batch ignores the generation counters of its shards, and reuses generations",
         suite: "transactions",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/cross_shard/view.rs",
@@ -146,7 +155,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "rename-leaves-elements",
-        breaks: "A collection that is renamed to another slot leaves its elements in the old one",
+        breaks: "a collection that is renamed to another slot leaves its elements in the old one",
         suite: "transactions",
         check: "every row has an owner",
         file: "crates/models/redis/src/ops/copy.rs",
@@ -156,7 +165,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "expired-key-stays",
-        breaks: "T2: a batch that only reads leaves the expired keys that it has met",
+        breaks: "T2: a read-only batch does not remove the expired keys that it has read",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/cross_shard/executor.rs",
@@ -166,7 +175,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "coordinators-clock-decides",
-        breaks: "T5: a leader does not report its clock",
+        breaks: "T5: a shard's leader does not report its clock to the coordinator",
         suite: "transactions",
         check: "a key lives until its deadline by its leader's clock",
         file: "crates/cluster/redis-shard/src/participant/fetch.rs",
@@ -196,7 +205,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "deadline-counts-from-the-coordinator",
-        breaks: "T5: a relative deadline counts from the coordinator's clock",
+        breaks: "T5: a TTL is counted from the coordinator's clock instead of that of the key's leader",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/commands/dispatch.rs",
@@ -206,7 +215,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "write-from-the-future",
-        breaks: "T6: a batch keeps its time although a later slot has a newer write",
+        breaks: "T6: a batch keeps its time although a key that it locks later was written after that time",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/keys/clocks.rs",
@@ -216,7 +225,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "outdated-run-counts",
-        breaks: "T6: a run at an outdated time counts if it took many passes",
+        breaks: "T6: a result is used although it may have read a write from after the batch's time",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/cross_shard/executor.rs",
@@ -236,7 +245,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "chain-is-never-preempted",
-        breaks: "C14: a transaction with many round trips keeps the coordinator and its locks",
+        breaks: "C14: a transaction with many round trips keeps its locks beyond its time slice",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/batch.rs",
@@ -256,7 +265,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "filtered-scan-hides-keys",
-        breaks: "a scan with a pattern takes the keys that it does not see for deleted",
+        breaks: "a scan with a pattern treats the keys that do not match as deleted",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/common/src/txn.rs",
@@ -266,7 +275,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "time-is-chased-for-ever",
-        breaks: "T6: a script whose keys are named after the time never ends on busy shards",
+        breaks: "T6: a script that builds key names from TIME is repeated for ever on busy shards",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/cross_shard/executor.rs",
@@ -276,7 +285,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "time-precedes-a-read-shard",
-        breaks: "T6: TIME ignores the shards that a script uses after it",
+        breaks: "T6: TIME ignores the clocks of the shards that a script uses after calling it",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/keys/clocks.rs",
@@ -286,7 +295,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "deadline-moves-unchanged",
-        breaks: "T7: a key takes its absolute deadline to a shard with another clock",
+        breaks: "T7: a key that goes to a shard with another clock keeps its expiry time instead of its TTL",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/ops/copy.rs",
@@ -296,7 +305,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "fields-move-unchanged",
-        breaks: "T7: fields take their absolute deadlines to a shard with another clock",
+        breaks: "T7: hash fields that go to a shard with another clock keep the expiry time, not the TTL",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/ops/copy.rs",
@@ -306,7 +315,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "coordinator-hands-over-before-it-answers",
-        breaks: "C21: a planned transfer leaves the outcome of decided batches unknown",
+        breaks: "C21: a coordinator transfers its leadership before it has replied for its decided batches",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/store/handover.rs",
@@ -316,7 +325,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "handover-waits-without-a-limit",
-        breaks: "C21: a silent subscriber prevents a coordinator's transfer",
+        breaks: "C21: an unresponsive subscriber blocks a coordinator's leadership transfer for ever",
         suite: "batches",
         check: "a coordinator hands over",
         file: "crates/cluster/store/src/store/handover.rs",
@@ -326,7 +335,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinator",
         name: "long-transaction-times-out",
-        breaks: "O5: a transaction that makes progress gets no more time",
+        breaks: "O5: a transaction times out although it makes progress",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/progress.rs",
@@ -336,7 +345,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "batches",
         name: "mark-expires-behind-scripts",
-        breaks: "C22: a batch loses its locks while its request waits for scripts",
+        breaks: "C22: a batch's locks time out while its LockSlots waits for scripts",
         suite: "admission",
         check: "no command fails because of load",
         file: "crates/cluster/redis-shard/src/sequencer.rs",
@@ -346,7 +355,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "batches",
         name: "mark-expires-behind-the-log",
-        breaks: "C22: a batch loses its locks while its request waits for earlier entries",
+        breaks: "C22: a batch's locks time out while its LockSlots waits for earlier entries",
         suite: "admission",
         check: "no command fails because of load",
         file: "crates/cluster/store/src/replica/model_calls.rs",

@@ -1,5 +1,12 @@
-//! Mutants (deliberate bugs) in serving blocked clients, such as those in BLPOP, before the next command on their
-//! keys (W5 and W6 in `docs/internals/rules.md`).
+//! Mutants of serving blocked clients, such as those in BLPOP, before the next command on their keys, as Redis
+//! does.
+//!
+//! A blocked client has a *wait* (a long poll) at the shard's leader. After a push the leader wakes it, and its
+//! node sends the pop as an ordinary write. Until then other requests for the key *yield*: they wait, for a bounded
+//! time. A *gathered* pipeline is one request whose *steps* are a connection's pipelined commands.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as W5 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -50,7 +57,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "renewing-client-is-forgotten",
-        breaks: "W5: a client misses a push between two of its long polls",
+        breaks: "W5: a client misses a push that arrives while it renews its wait",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/redis-shard/src/blocking/waits.rs",
@@ -70,7 +77,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "gathered-steps-serve-nobody",
-        breaks: "W5: a gathered pipeline goes on after a step that wakes a client",
+        breaks: "W5: a gathered pipeline runs its next step before the client that it has woken is served",
         suite: "batches",
         check: REPLY,
         file: "crates/models/redis/src/scripts/execution.rs",
@@ -120,7 +127,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "write-yields-without-a-limit",
-        breaks: "W6: a write waits for each client of a dead node in turn",
+        breaks: "W6: a write yields without a time limit, to each client of a dead node in turn",
         suite: "batches",
         check: "a write yields for a limited time",
         file: "crates/cluster/store/src/pending/waiting.rs",
@@ -130,7 +137,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "pop-hides-a-stream-reader",
-        breaks: "W1: a pop that finds no key keeps an XREADGROUP from learning that its group is gone",
+        breaks: "W1: a pop that finds no key keeps a blocked XREADGROUP from learning that its group is gone",
         suite: "batches",
         check: "a command ends in time",
         file: "crates/cluster/redis-shard/src/blocking/reservations.rs",
@@ -140,7 +147,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "any-script-joins-a-burst",
-        breaks: "W5: a script that deletes a key passes a woken client with a burst of pushes",
+        breaks: "W5: a script that deletes a key is run with a burst of pushes, and overtakes a woken client",
         suite: "batches",
         check: REPLY,
         file: "crates/models/redis/src/scripts/awaited.rs",
@@ -160,7 +167,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "wait-keeps-keys-after-a-split",
-        breaks: "W4: a wait stays at a shard that has given some of its keys away",
+        breaks: "W4: a wait stays at its shard although a split has moved some of its keys to another",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/blocking/waking.rs",

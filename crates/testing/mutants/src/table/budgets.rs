@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in the memory budget of a log entry, in spilling to disk what does not fit into
-//! memory, and in copies between shards.
+//! Mutants of the limits on the memory that one large write may use.
+//!
+//! The leader writes a memory *budget* that every replica can afford into the log entry, and a write that exceeds
+//! it changes nothing. Rows that are too many for memory are *spilled* to disk. A large value that is copied to
+//! another shard is *staged* there page by page, and is marked as garbage until its transaction commits.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as A13 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -57,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "spill-hides-no-deletion",
-        breaks: "A14: a scan passes over the deletions in a spill, and finds the stored rows",
+        breaks: "A14: a scan ignores the deletions in a spill, and returns the deleted rows",
         suite: "limits",
         check: "a large collection has the elements that its commands leave",
         file: "crates/models/common/src/txn/overflow.rs",
@@ -67,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "script-without-its-calls",
-        breaks: "A14: a script whose rows are too many is refused",
+        breaks: "A14: a script whose rows are too many for memory is refused",
         suite: "limits",
         check: "a copy, a rename or a trim succeeds at any size",
         file: "crates/models/redis/src/scripts/execution.rs",
@@ -77,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "coordinator-holds-copy",
-        breaks: "C23: the coordinator fetches all elements of a value that is renamed",
+        breaks: "C23: the coordinator fetches all elements of a large renamed value, instead of staging them",
         suite: "limits",
         check: "a copy, a rename or a trim succeeds at any size",
         file: "crates/models/redis/src/ops/copy.rs",
@@ -87,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "staged-copy-stays-garbage",
-        breaks: "C23: the commit leaves the garbage marker of the staged elements",
+        breaks: "C23: the staged elements are still marked as garbage after the commit",
         suite: "limits",
         check: "a large collection has the elements that its commands leave",
         file: "crates/models/redis/src/ops/copy.rs",

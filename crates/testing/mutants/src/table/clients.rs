@@ -1,4 +1,14 @@
-//! Mutants (deliberate bugs) in what clients are told: the outcomes of writes, exactly-once sessions, and time.
+//! Mutants of what clients are told: the outcomes of writes, exactly-once sessions, expiry, and the order of
+//! replies.
+//!
+//! A write is reported as done, "not applied" or "unknown". A shard's replicated *session table* keeps each answer
+//! under its session and sequence number, until the client acknowledges it, so that a retry does not run twice.
+//! ONCE STATUS asks for that answer, and bars a write that has not run. The *shard's time* is the highest timestamp
+//! in its log.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as S4 name rules in
+//! `docs/internals/rules.md`.
 
 use super::*;
 
@@ -6,7 +16,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sessions",
         name: "session-checked-only-before-proposing",
-        breaks: "S4: what the table says when an entry is applied is ignored, so a repeat whose first entry was under way runs again",
+        breaks: "S4: the session table is ignored at apply, so a retry of a write still in the log runs too",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/cluster/store/src/model/execution/mod.rs",
@@ -31,7 +41,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sessions",
         name: "answer-forgotten-before-it-is-acknowledged",
-        breaks: "S3: answers to lower numbers are dropped with each write, although their client did not acknowledge them",
+        breaks: "S3: each write drops its session's earlier answers, although they are not acknowledged",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/models/common/src/sessions.rs",
@@ -41,7 +51,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sessions",
         name: "acknowledged-write-runs-again",
-        breaks: "S3: a write below the lowest number wanted runs, although its answer was dropped",
+        breaks: "S3: a late copy of an acknowledged write runs again, because its answer was dropped",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/models/common/src/sessions.rs",
@@ -51,7 +61,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sessions",
         name: "expired-session-runs-again",
-        breaks: "S3: a write of a session that was forgotten runs as if it were its first",
+        breaks: "S3: a write of an expired session runs as if the session were new",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/models/common/src/sessions.rs",
@@ -61,7 +71,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sessions",
         name: "fingerprint-ignored",
-        breaks: "S4: another command under the same identity gets the first one's answer",
+        breaks: "S4: another command with the same session and number gets the first one's answer",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/models/common/src/sessions.rs",
@@ -71,7 +81,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sessions",
         name: "status-without-the-log",
-        breaks: "S4: a leader says from what it applied that a write never runs, with nothing in the log to keep it from running",
+        breaks: "S4: ONCE STATUS says that a write will never run, without logging the entry that bars it",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/cluster/store/src/replica/writes.rs",
@@ -81,7 +91,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sessions",
         name: "settled-write-runs",
-        breaks: "S4: a write runs of which a status said that it never will",
+        breaks: "S4: a write runs although ONCE STATUS has said that it never will",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/models/common/src/sessions.rs",
@@ -101,7 +111,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "not-applied-said-on-losing-leadership",
-        breaks: "O1: losing leadership is taken for not applied",
+        breaks: "O1: a deposed leader reports its proposed writes as not applied, although they may commit",
         suite: "everything",
         check: "every outcome is what it says",
         file: "crates/cluster/store/src/replica/model_calls.rs",
@@ -112,7 +122,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "overtaken-write-sent-again",
-        breaks: "O2: of several writes of a connection that were with a leader that is gone, all are sent again and not only the last",
+        breaks: "O2: after a leader is lost, all of a connection's writes to it are resent, not just one",
         suite: "everything",
         check: "clients see a linearizable history",
         file: "crates/cluster/store/src/requests/ordering_queues.rs",
@@ -122,7 +132,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "late-write-said-not-applied",
-        breaks: "O1: a deadline that passed is taken for not applied",
+        breaks: "O1: a proposed write that times out is reported as not applied, instead of unknown",
         suite: "everything",
         check: "every outcome is what it says",
         file: "crates/cluster/store/src/replica/proposed.rs",
@@ -132,7 +142,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "write-under-a-snapshot-said-not-applied",
-        breaks: "O1: a write that a snapshot passed over is taken for not applied",
+        breaks: "O1: a proposed write whose index an installed snapshot covers is reported as not applied",
         suite: "everything",
         check: "every outcome is what it says",
         file: "crates/cluster/store/src/snapshots/receive.rs",
@@ -142,7 +152,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "forward-retried-after-a-break",
-        breaks: "O2: a forward is sent again under another identity although it may have been proposed",
+        breaks: "O2: a forwarded write is resent under another session, although it may have been proposed",
         suite: "everything",
         check: "every outcome is what it says",
         file: "crates/cluster/store/src/requests/gateway.rs",
@@ -164,7 +174,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "flush-ignores-a-split",
-        breaks: "O6: a flush succeeds without the slots that its shard has given away",
+        breaks: "O6: a flush succeeds although a split has moved some of its slots to another shard",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/shards/mod.rs",
@@ -174,7 +184,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "forward-numbers-used-again",
-        breaks: "O: the answer to an earlier process's forward is taken for one to this",
+        breaks: "O: a restarted node reuses request ids, and accepts an answer for its previous process",
         suite: "crashy",
         check: "clients see a linearizable history",
         file: "crates/cluster/store/src/requests/gateway.rs",
@@ -184,7 +194,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "further-pages-asked-of-the-new-leader",
-        breaks: "O6: KEYS begins again because a shard has another leader",
+        breaks: "O6: KEYS starts over when a shard's leader changes between two pages",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/reads/listings.rs",
@@ -204,7 +214,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "stamp-goes-back",
-        breaks: "T1: the shard's time follows each leader's clock, back as well",
+        breaks: "T1: the shard's time goes back when a leader's clock is behind",
         suite: "everything",
         check: "a shard's time never goes back",
         file: "crates/cluster/store/src/replica/execute.rs",
@@ -214,7 +224,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "wall-clock-ends-a-key",
-        breaks: "T2: a read answers by its node's clock that a key has expired",
+        breaks: "T2: a read reports a key as expired by its node's clock, without logging its removal",
         suite: "everything",
         check: "clients see a linearizable history",
         file: "crates/models/redis/src/query.rs",
@@ -224,7 +234,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "sweep-removes-rewritten-keys",
-        breaks: "T3: the sweep does not look at the key's present deadline",
+        breaks: "T3: the removal of expired keys deletes a key whose TTL has been changed since",
         suite: "everything",
         check: "clients see a linearizable history",
         file: "crates/models/redis/src/gc/expiry.rs",
@@ -234,7 +244,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "transaction-runs-piecemeal",
-        breaks: "what stands between a refused MULTI and its EXEC runs by itself",
+        breaks: "the commands between a refused MULTI and its EXEC run one by one",
         suite: "sessions",
         check: "a reply is not that of its command",
         file: "crates/frontends/resp/src/commands/transactions.rs",
@@ -244,7 +254,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "deaf-while-replies-wait",
-        breaks: "nothing is read while replies wait, though the client sends all before it reads",
+        breaks: "a node stops reading while replies wait, which deadlocks a client that sends all first",
         suite: "sessions",
         check: "client and node wait for each other",
         file: "crates/frontends/resp/src/connection/flow_control/mod.rs",
@@ -254,7 +264,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "reply-before-its-turn",
-        breaks: "what is answered at once is answered before the commands under way",
+        breaks: "an immediate reply overtakes the replies to the connection's earlier commands",
         suite: "sessions",
         check: "a reply is not that of its command",
         file: "crates/frontends/resp/src/connection/session.rs",
@@ -264,7 +274,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "rest-of-a-large-command-runs",
-        breaks: "what stands behind an argument that is too large is taken for the next command",
+        breaks: "the arguments after an oversized one are parsed as the next command",
         suite: "sessions",
         check: "a reply is not that of its command",
         file: "crates/frontends/resp/src/wire/parse.rs",
@@ -284,7 +294,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "transaction-beyond-the-budget",
-        breaks: "a transaction grows although the memory for clients is used up",
+        breaks: "MULTI keeps queueing commands although the memory for clients is used up",
         suite: "sessions",
         check: "the budget is kept",
         file: "crates/frontends/resp/src/commands/transactions.rs",

@@ -1,4 +1,13 @@
-//! Mutants (deliberate bugs) in the Raft core: elections, replication, reads, leases, and the order of its output.
+//! Mutants of Raft: elections, replication, reads, leader leases, and the order of its output.
+//!
+//! Without a lease, a leader confirms each read with a *round* of heartbeats (ReadIndex). For the lease, followers
+//! *echo* the leader's send time, and it begins at the newest time that a quorum has echoed. An *ordering queue*
+//! holds the requests of one connection that must keep their order. "Raft 5.2" and "thesis 9.6" are sections of the
+//! Raft paper and of Ongaro's thesis.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as R2 name rules in
+//! `docs/internals/rules.md`.
 
 use super::*;
 
@@ -6,7 +15,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "elections",
         name: "two-votes-in-a-term",
-        breaks: "Raft 5.2: votes for every candidate that asks",
+        breaks: "Raft 5.2: a replica votes for every candidate that asks",
         suite: "everything",
         check: "one vote per",
         file: "crates/raft/src/step.rs",
@@ -16,7 +25,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "elections",
         name: "vote-not-persisted",
-        breaks: "Raft 5.2: a vote given in a term that was stored before is not stored",
+        breaks: "Raft 5.2: a vote is not persisted if its term is already on disk",
         suite: "everything",
         check: "a vote is remembered",
         file: "crates/replication/member/src/member.rs",
@@ -28,7 +37,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "elections",
         name: "vote-forgotten-at-open",
-        breaks: "Raft 5.2: a process starts without the vote that it stored",
+        breaks: "Raft 5.2: a restarted node forgets its persisted vote",
         suite: "everything",
         check: "a vote is remembered",
         file: "crates/cluster/store/src/store/open.rs",
@@ -94,7 +103,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "replication",
         name: "stale-leader-obeyed",
-        breaks: "Raft 5.1: an append of an earlier term is taken",
+        breaks: "Raft 5.1: a follower accepts an append from an earlier term",
         suite: "everything",
         check: "term fell from",
         file: "crates/raft/src/step.rs",
@@ -104,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "replication",
         name: "old-term-committed-by-counting",
-        breaks: "Raft 5.4.2: an entry of an earlier term is committed by counting",
+        breaks: "Raft 5.4.2: a leader commits an entry of an earlier term by counting its replicas",
         suite: "everything",
         check: "a leader commits by counting in its own",
         file: "crates/raft/src/raft.rs",
@@ -114,7 +123,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "replication",
         name: "conflicting-entries-kept",
-        breaks: "Raft 5.3: an entry that is there is not compared",
+        breaks: "Raft 5.3: a follower keeps an entry whose term conflicts with the leader's",
         suite: "everything",
         check: "log matching",
         file: "crates/raft/src/raft_log.rs",
@@ -124,7 +133,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "replication",
         name: "conflict-tail-not-cut",
-        breaks: "Raft 5.3: what stands behind a replaced entry stays",
+        breaks: "Raft 5.3: a follower replaces a conflicting entry, but keeps the entries after it",
         suite: "everything",
         check: "log matching",
         file: "crates/raft/src/raft_log.rs",
@@ -134,7 +143,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "replication",
         name: "old-append-cuts-newer-entries",
-        breaks: "Raft 5.3: an append that tells nothing new cuts what stands behind it",
+        breaks: "Raft 5.3: a delayed append with no new entries truncates the follower's log",
         suite: "everything",
         check: "a process stops only for what its disks do",
         file: "crates/raft/src/raft_log.rs",
@@ -144,7 +153,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "replication",
         name: "commit-from-a-refused-append",
-        breaks: "Raft 5.3: a follower commits by an append that did not match",
+        breaks: "Raft 5.3: a follower takes the commit index from an append that it rejects",
         suite: "everything",
         check: "state machine safety",
         file: "crates/raft/src/raft_log.rs",
@@ -164,7 +173,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "replication",
         name: "sent-taken-for-stored",
-        breaks: "Raft 5.3: what is under way to a follower counts as stored there",
+        breaks: "Raft 5.3: a leader counts the entries in flight to a follower as stored there",
         suite: "everything",
         check: "a process stops only for what its disks do",
         file: "crates/raft/src/leader.rs",
@@ -174,7 +183,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "read-index-without-a-round",
-        breaks: "Raft 8: a leader answers without asking whether it still leads",
+        breaks: "Raft 8: a leader answers a read without confirming its leadership",
         suite: "everything",
         check: "clients see a linearizable history",
         file: "crates/raft/src/leader.rs",
@@ -194,7 +203,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "read-joins-a-round-in-flight",
-        breaks: "R1: a read joins a round that was sent before it came",
+        breaks: "R1: a read is confirmed by a round that was sent before the read arrived",
         suite: "everything",
         check: "shard",
         file: "crates/replication/member/src/reads.rs",
@@ -217,7 +226,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "unconfirmed-read-answered-on-stepping-down",
-        breaks: "R: reads that no round confirmed are answered",
+        breaks: "R: a leader that steps down answers the reads that no round has confirmed",
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/store/turn.rs",
@@ -232,7 +241,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "leases",
         name: "drift-ignored",
-        breaks: "L1: the lease lasts the whole election timeout, whatever the clocks do",
+        breaks: "L1: the lease lasts a whole election timeout, with no margin for clock drift",
         suite: "lossy",
         check: "one lease at a time",
         file: "crates/cluster/store/src/options.rs",
@@ -242,7 +251,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "leases",
         name: "lease-counted-from-the-answer",
-        breaks: "L1: the lease counts from the answer, not from the question",
+        breaks: "L1: the lease begins when the response arrives, instead of when the request was sent",
         suite: "lossy",
         check: "one lease at a time",
         file: "crates/cluster/store/src/store/peers.rs",
@@ -252,7 +261,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "leases",
         name: "lease-by-the-newest-echo",
-        breaks: "L1: one follower's echo is enough",
+        breaks: "L1: one follower's echo renews the lease, without a quorum",
         suite: "everything",
         check: "one lease at a time",
         file: "crates/cluster/store/src/replica/lease.rs",
@@ -272,7 +281,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "leases",
         name: "votes-inside-a-lease-after-a-restart",
-        breaks: "L2: a process votes as soon as it has started",
+        breaks: "L2: a restarted node votes at once, although the leader's lease may depend on it",
         suite: "everything",
         check: "no vote right after a start",
         file: "crates/cluster/store/src/replica/lease.rs",
@@ -282,7 +291,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "leases",
         name: "lease-despite-other-timing",
-        breaks: "L5: a leader counts on followers that refuse their votes for a shorter time",
+        breaks: "L5: a leader keeps its lease although a peer with other timing settings may vote sooner",
         suite: "timing",
         check: "one lease at a time",
         file: "crates/cluster/store/src/store/peers.rs",
@@ -292,7 +301,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "leases",
         name: "lease-after-timeout-now",
-        breaks: "L3: the lease goes on after TimeoutNow",
+        breaks: "L3: a leader keeps its lease after it has sent TimeoutNow to transfer its leadership",
         suite: "everything",
         check: "one lease at a time",
         file: "crates/cluster/store/src/replica/lease.rs",
@@ -312,7 +321,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "leases",
         name: "lease-kept-after-stepping-down",
-        breaks: "L3: who stepped down answers until the lease ends",
+        breaks: "L3: a leader that has stepped down serves reads until its lease expires",
         suite: "disk",
         check: "only a leader reads under a lease",
         file: "crates/cluster/store/src/replica/reads.rs",
@@ -323,7 +332,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "order",
         name: "write-does-not-wait-for-reads",
-        breaks: "order on a connection: a write is sent while a read of its ordering queue, sent before it, waits for its answer",
+        breaks: "a write is sent while an earlier read of its ordering queue is unanswered",
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/requests/ordering_queues.rs",
@@ -333,7 +342,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "order",
         name: "deferred-read-loses-its-place",
-        breaks: "order on a connection: a read whose answer was too long is made again behind the requests that wait",
+        breaks: "a read that is retried for its long answer loses its place in its ordering queue",
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/requests/ordering_queues.rs",
@@ -347,7 +356,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "order",
         name: "read-does-not-wait-for-writes",
-        breaks: "order on a connection: a leader answers a read before the writes of its ordering queue are applied",
+        breaks: "a leader answers a read before the earlier writes of its ordering queue are applied",
         suite: "everything",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/store/src/requests/ordering_queues.rs",
@@ -357,7 +366,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "small-batch-written-over-a-large-one",
-        breaks: "P: a batch that goes in front of a large one does not look how much room there is",
+        breaks: "P: a small log batch is written into the gap before a large one even if it does not fit",
         suite: "log",
         check: "recovered what never was",
         file: "crates/replication/storage/src/log/large_batch.rs",
@@ -367,7 +376,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "gap-before-a-large-batch-left-open",
-        breaks: "P: the room in front of a large batch that nobody used is not filled",
+        breaks: "P: the unused gap before a large log batch gets no filler",
         suite: "log",
         check: "recovered what never was",
         file: "crates/replication/storage/src/log/large_batch.rs",

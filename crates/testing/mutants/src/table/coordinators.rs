@@ -1,5 +1,14 @@
-//! Mutants (deliberate bugs) in cross-shard transactions: locks on keys, several batches of transactions at
-//! once, and several coordinators (section C of `docs/internals/rules.md`).
+//! Mutants of concurrent cross-shard transactions.
+//!
+//! Several *coordinators* each commit *batches* of transactions, by two-phase locking and two-phase commit:
+//! LockSlots, Prepare and Finish go to the leader of each shard. A plain request that conflicts with a lock is
+//! *parked* until its release. A conflicting batch is refused instead, and only one batch at a time may wait, so
+//! none deadlock. A *generation* is the unique number in the row keys of a large collection.
+//! `docs/internals/transactions.md` has the details.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as C1 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -17,7 +26,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "key-lock-stops-its-slot",
-        breaks: "C1: other keys of a locked key's slot wait",
+        breaks: "C1: a lock on one key blocks all other keys of its slot",
         suite: "holds",
         check: "other keys of a slot",
         file: "crates/cluster/redis-shard/src/participant/marking.rs",
@@ -27,7 +36,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "own-lock-grows-unchecked",
-        breaks: "C19: a batch that asks for a key again gets its slot, in which another batch has a key",
+        breaks: "C19: a batch's key lock is widened to the slot, where another batch has locked a key",
         suite: "holds",
         check: "a lock does not grow",
         file: "crates/cluster/redis-shard/src/participant/marking.rs",
@@ -77,7 +86,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "lock-passes-a-finish",
-        breaks: "C2: a batch reads a key before the Finish ahead of it is applied",
+        breaks: "C2: a batch reads a key before the previous batch's Finish is applied",
         suite: "holds",
         check: "any batch waits for one",
         file: "crates/cluster/redis-shard/src/participant/gate.rs",
@@ -87,7 +96,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "lanes-share-a-row",
-        breaks: "C6: a shard keeps one prepared row for all batches",
+        breaks: "C6: concurrent batches overwrite each other's prepared writes in a shard",
         suite: "holds",
         check: "two batches and a write",
         file: "crates/models/redis/src/cross_shard/participant.rs",
@@ -97,7 +106,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "attempts-share-a-session",
-        breaks: "C10: two coordinators run attempts at one write",
+        breaks: "C10: a batch does not lock its sessions, so two coordinators run a write and its retry",
         suite: "holds",
         check: "two attempts at a write",
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",
@@ -107,7 +116,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "read-is-torn-in-its-slot",
-        breaks: "C15: a read has a key from before a batch and one from after it",
+        breaks: "C15: a read returns one key from before a batch and another from after it",
         suite: "holds",
         check: "a read of two keys",
         file: "crates/cluster/redis-shard/src/sequencer.rs",
@@ -127,7 +136,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "refused-lock-is-granted-later",
-        breaks: "C17: a repeated LockSlots marks what its first copy was refused",
+        breaks: "C17: a resent LockSlots is granted a lock that its first copy was refused",
         suite: "holds",
         check: "a batch does without",
         file: "crates/cluster/redis-shard/src/participant/marking.rs",
@@ -177,7 +186,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "early-elements-count",
-        breaks: "C18: elements count that were read before their key was locked",
+        breaks: "C18: a batch uses elements that it fetched before their key was locked",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/cross_shard/fetched.rs",
@@ -197,7 +206,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "transaction-overtakes-one-sent-back",
-        breaks: "C20: a coordinator runs a transaction after it has sent back an earlier one",
+        breaks: "C20: a coordinator runs a transaction after returning an earlier one of that connection",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/queue.rs",
@@ -227,7 +236,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "scripts-share-any-batch",
-        breaks: "a script delays the plain transactions that came with it",
+        breaks: "a script shares a batch with plain transactions, and delays them",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/admission.rs",
@@ -237,7 +246,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "far-shard-shares-any-batch",
-        breaks: "a transaction waits for a far shard that it does not need",
+        breaks: "a transaction shares a batch with one that needs a distant shard, and waits for that shard",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/coordinator/conflicts.rs",
@@ -247,7 +256,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "coordinators",
         name: "cut-is-shortened-once",
-        breaks: "Y3: a batch is restored although shortening a log has dropped its Prepare",
+        breaks: "Y3: a point-in-time restore keeps a batch although it has cut off one of its Prepares",
         suite: "restores",
         check: "a restore is a consistent cut at its time",
         file: "crates/archive/src/replay/batches.rs",

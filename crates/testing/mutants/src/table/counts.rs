@@ -1,4 +1,9 @@
-//! Mutants (deliberate bugs) in the counts of keys that each shard keeps for DBSIZE.
+//! Mutants of the key counts that each shard stores, by slot and in total, so that DBSIZE needs no scan.
+//!
+//! The counts are derived from the rows (key-value pairs of the storage engine) that each applied batch changes.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`.
 
 use super::Mutant;
 
@@ -6,7 +11,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "counts",
         name: "overwritten-key-counts-again",
-        breaks: "a write counts its key as new without a look at the old row",
+        breaks: "an overwritten key is counted as new",
         suite: "everything",
         check: "the counts of keys are those of a scan",
         file: "crates/models/redis/src/key_stats/update.rs",
@@ -16,7 +21,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "counts",
         name: "preloaded-key-counts-again",
-        breaks: "a key that was read with the others of its entry counts as new",
+        breaks: "an overwritten key is counted as new if its old row was prefetched",
         suite: "everything",
         check: "the counts of keys are those of a scan",
         file: "crates/models/redis/src/key_stats/update.rs",
@@ -36,7 +41,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "counts",
         name: "split-keeps-the-total",
-        breaks: "a shard still counts the keys that it has given away",
+        breaks: "after a split, the old shard still counts the keys of the new one",
         suite: "splits",
         check: "the counts of keys are those of a scan",
         file: "crates/models/redis/src/key_stats/update.rs",

@@ -1,7 +1,16 @@
-//! Mutants (deliberate bugs) in moving a Redis database to a shard of its own, and in commands between such
-//! shards.
+//! Mutants of migrating one of Redis's databases 1 to 15 from the shard of slot 0 to a *dedicated shard*, and of
+//! commands between such shards. Names and checks call the migration a "move"; Redis's command is written MOVE.
 //!
-//! Codes such as I2 name rules in `docs/internals/rules.md`.
+//! Log entries first copy the database's rows, in bounded *steps*, to the *staging space*: the row prefix that the
+//! new shard will have. Meanwhile the *mirror* repeats each write of a copied row in that copy. Then a *split*
+//! starts the new shard on the copy, and raises the old shard's *epoch* (version). From then on, a command that
+//! needs both shards goes to the *coordinator* of cross-shard transactions.
+//!
+//! A *generation* is the number in the row keys of one database or large collection. The check "a generation has
+//! one use" fails if a key refers to one that is garbage, belongs to another key, or was never given out.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as I2 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -9,7 +18,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "move-mirrors-nothing",
-        breaks: "I2: a write of a row that was copied is lost at the split",
+        breaks: "I2: a write of an already copied row is not mirrored, and is lost at the split",
         suite: "batches",
         check: "a generation has one use",
         file: "crates/cluster/redis-shard/src/execution.rs",
@@ -19,7 +28,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "move-leaves-elements-behind",
-        breaks: "I3: a key is copied without its elements",
+        breaks: "I3: the migration copies a collection's key without its elements",
         suite: "batches",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/dedicated/staging.rs",
@@ -29,7 +38,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "move-keeps-values-that-left",
-        breaks: "I2: the elements of a key that MOVE has taken away stay in the new shard for ever",
+        breaks: "I2: the copied elements of a key that MOVE takes out of the database are never deleted",
         suite: "batches",
         check: "every row has an owner",
         file: "crates/models/redis/src/dedicated/staging.rs",
@@ -39,7 +48,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "move-drops-values-that-return",
-        breaks: "I2: a value that comes back to the database is still garbage in the copy",
+        breaks: "I2: a value that leaves the database and comes back stays marked as garbage in the copy",
         suite: "batches",
         check: "a generation has one use",
         file: "crates/models/redis/src/dedicated/staging.rs",
@@ -49,7 +58,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "move-has-no-expiry-index",
-        breaks: "I3: the expired keys of a moved database are never swept",
+        breaks: "I3: the copy gets no expiry index, so the new shard never collects its expired keys",
         suite: "batches",
         check: "every deadline is in the expiry index",
         file: "crates/models/redis/src/dedicated/staging.rs",
@@ -59,7 +68,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "move-ends-with-its-leader",
-        breaks: "I1: a new leader does not continue the move",
+        breaks: "I1: a new leader does not continue the migration",
         suite: "batches",
         check: "the move ends",
         file: "crates/cluster/redis-shard/src/databases/copying.rs",
@@ -69,7 +78,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "snapshot-lacks-the-copy",
-        breaks: "I5: a replica that gets a snapshot during a move has no copy",
+        breaks: "I5: a Raft snapshot that is taken during a migration omits the staging space",
         suite: "batches",
         check: "equal positions have equal digests",
         file: "crates/models/redis/src/snapshot/transfer.rs",
@@ -79,7 +88,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "restart-drops-the-copy",
-        breaks: "I5: the staging space is garbage to a store that starts",
+        breaks: "I5: a node that restarts during a migration deletes the staging space as garbage",
         suite: "batches",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/model/shard_rows.rs",
@@ -89,7 +98,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "old-shard-runs-a-late-move",
-        breaks: "I4: a MOVE that follows the split in the log fails, and the rest of its transaction runs",
+        breaks: "I4: after the split, the old shard runs a transaction with a MOVE that needs the new shard",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/dedicated.rs",
@@ -109,7 +118,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "dedicated-shard-is-not-prepared-whole",
-        breaks: "I4: the next leader of a prepared dedicated shard serves its clients",
+        breaks: "I4: a dedicated shard's new leader serves clients although a prepared transaction locks it",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/participant/locks.rs",
@@ -119,7 +128,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "answer-is-not-kept-in-the-dedicated-shard",
-        breaks: "C10: the dedicated shard does not know a write that the coordinator has run",
+        breaks: "C10: the dedicated shard's session table lacks the answer to a cross-shard write",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/cross_shard/transaction.rs",
@@ -129,7 +138,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "moved-database-forgets-scripts",
-        breaks: "I7: an EVALSHA that follows the split is told that its script is unknown",
+        breaks: "I7: an EVALSHA after the split fails because the dedicated shard lacks the script",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/requests/gateway.rs",
@@ -149,7 +158,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "status-asks-only-the-dedicated-shard",
-        breaks: "S4: ONCE STATUS denies a SWAPDB that has run in the shard of slot 0",
+        breaks: "S4: ONCE STATUS asks only the dedicated shard, and misses a SWAPDB that ran in the old one",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/frontends/resp/src/commands/once/mod.rs",
@@ -159,7 +168,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "write-follows-the-split-of-a-database",
-        breaks: "I8: a write for a database that stays overtakes one for the database that leaves",
+        breaks: "I8: at the split, a write for a database that stays overtakes one for the migrated database",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",
@@ -169,7 +178,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "request-overtakes-a-stale-epoch",
-        breaks: "I8: a request with the new epoch runs before an earlier one with the old epoch has come back",
+        breaks: "I8: a request with the new epoch is sent while one with the old epoch is in flight",
         suite: "routes",
         check: "a command has the same reply on every route",
         file: "crates/cluster/store/src/requests/ordering_queues.rs",
@@ -179,7 +188,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "late-script-cannot-move",
-        breaks: "I4: a script that was sent before the split is refused, and not sent to the coordinator",
+        breaks: "I4: a script that was sent before the split is refused instead of going to the coordinator",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/routing.rs",
@@ -189,7 +198,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "overlay-lacks-the-mirror",
-        breaks: "X1: the steps of a move are executed in advance on rows that no replica will have",
+        breaks: "X1: a leader that runs scripts on uncommitted entries skips the mirror, unlike the replicas",
         suite: "routes",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/redis-shard/src/execution.rs",

@@ -1,5 +1,12 @@
-//! Mutants (deliberate bugs) in sending published messages and changed keys only to the stores and workers
-//! that want them (E6, E7 and E13 in `docs/internals/rules.md`).
+//! Mutants of sending pub/sub messages, and the changed keys of CLIENT TRACKING, only to the stores (nodes) and
+//! workers (their threads) that want them.
+//!
+//! Each message names its shard's previous publishing log entry, so a receiver notices a loss as a *gap*. The
+//! leader must therefore report the entries that it has *skipped* for a receiver: before the next message, and
+//! before each *echo*, which is its answer to the receiver's probe.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as E13 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -27,7 +34,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "skips-cover-a-gap",
-        breaks: "E13: skipped entries hide a lost message before them",
+        breaks: "E13: a report of skipped entries hides the loss of a message before them",
         suite: "scenes",
         check: "a subscriber gets its messages",
         file: "crates/cluster/redis-shard/src/pubsub/gaps.rs",
@@ -37,7 +44,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "skips-of-an-unaware-leader-count",
-        breaks: "E13: entries that were left out in ignorance of a confirmed subscription are no gap",
+        breaks: "E13: a receiver accepts skips from a leader that did not know of its confirmed subscription",
         suite: "scenes",
         check: "a subscriber gets its messages",
         file: "crates/cluster/redis-shard/src/pubsub/listening.rs",
@@ -47,7 +54,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "skips-not-reported-before-echo",
-        breaks: "E13: an echo names entries of which the asker was not told",
+        breaks: "E13: a leader sends an echo without first reporting the entries that it has skipped",
         suite: "scenes",
         check: "a subscriber gets its messages",
         file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
@@ -57,7 +64,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "skipped-entries-are-delivered-later",
-        breaks: "E13: a new leader's copy of a skipped entry reaches a later subscription",
+        breaks: "E13: a skipped entry that a new leader resends is delivered to a later subscription",
         suite: "scenes",
         check: "a subscriber gets its messages",
         file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
@@ -67,7 +74,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "skips-outgrow-the-kept-messages",
-        breaks: "E13: a receiver falls further behind than a new leader can resend",
+        breaks: "E13: skips go unreported for more entries than a new leader can resend",
         suite: "scenes",
         check: "subscriptions end only if messages are lost",
         file: "crates/cluster/redis-shard/src/pubsub/directed.rs",
@@ -87,7 +94,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "new-prefix-unknown-to-a-late-leader",
-        breaks: "E7: caches survive reports that lacked a confirmed prefix",
+        breaks: "E7: client caches stay valid although a leader learned of a tracked prefix too late",
         suite: "scenes",
         check: "no cache stays stale",
         file: "crates/cluster/redis-shard/src/pubsub/listening.rs",
@@ -97,7 +104,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "ignored-counts-are-dropped",
-        breaks: "E13: a subscription that was made while its store was ignored never counts",
+        breaks: "E13: a subscription is lost if peers were ignoring its store, which had no ACL users yet",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/worker/calls.rs",

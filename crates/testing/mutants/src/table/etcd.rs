@@ -1,4 +1,12 @@
-//! Mutants (deliberate bugs) in etcd's revisions, watches, leases and key spaces.
+//! Mutants of etcd's revisions, watches, leases and key spaces.
+//!
+//! A *key space* is one tenant's etcd, in a shard of its own. It gets a new id when it is created again under the
+//! same name. The leader times leases in memory, and logs *checkpoints* of the time used, for its successor. A
+//! *retention* says how much history automatic compaction keeps; for that, *marks* record the revision at a time. A
+//! cancelled lock or election call is *withdrawn* by deleting its key.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`.
 
 use super::Mutant;
 
@@ -26,7 +34,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "watch-passes-the-sweep",
-        breaks: "a watch skips events that the sweep has removed",
+        breaks: "a watch silently skips events that garbage collection has removed",
         suite: "etcd",
         check: "all watches get the same events",
         file: "crates/models/etcd/src/events.rs",
@@ -116,7 +124,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "creation-leaves-border-released",
-        breaks: "the shard of a key space that was created again is merged",
+        breaks: "the shard of a key space that was deleted and created again is merged with its neighbor",
         suite: "etcd-key-spaces",
         check: "a key space lasts until it is deleted",
         file: "crates/cluster/etcd-shard/src/creations.rs",
@@ -126,7 +134,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "operator-merges-key-spaces",
-        breaks: "two key spaces are merged by hand",
+        breaks: "an operator's request can merge the shards of two key spaces",
         suite: "etcd-key-spaces",
         check: "a key space lasts until it is deleted",
         file: "crates/cluster/store/src/model/ordered.rs",
@@ -146,7 +154,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "other-name-renews-lease",
-        breaks: "a call for another name keeps a lease of the shard alive",
+        breaks: "a renewal that names another key space keeps a lease of this one alive",
         suite: "etcd-key-spaces",
         check: "a lease expires",
         file: "crates/cluster/etcd-shard/src/leader.rs",
@@ -166,7 +174,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "renewal-waits-for-the-log",
-        breaks: "a slow write holds renewals up",
+        breaks: "lease renewals wait for unrelated writes in the log",
         suite: "etcd-leases",
         check: "a renewal waits for no write",
         file: "crates/cluster/etcd-shard/src/leader.rs",
@@ -176,7 +184,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "renewal-passes-a-revocation",
-        breaks: "a lease is renewed although its end is in the log",
+        breaks: "a lease is renewed although its revocation is in the log",
         suite: "etcd-leases",
         check: "a lease whose end is in the log is not renewed",
         file: "crates/cluster/etcd-shard/src/unapplied.rs",
@@ -196,7 +204,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "watch-passes-a-recovery",
-        breaks: "a watch that has had lost events goes on after a forced recovery",
+        breaks: "a watch that has delivered events which a forced recovery lost is not cancelled",
         suite: "etcd-key-spaces",
         check: "a revision has one meaning",
         file: "crates/models/etcd/src/events.rs",
@@ -206,7 +214,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "withdrawal-removes-a-holder",
-        breaks: "a cancelled call's late withdrawal deletes the key with which a repeated call has won",
+        breaks: "a late withdrawal deletes the key with which a retry of the call holds the lock",
         suite: "etcd-clients",
         check: "a holder keeps its key",
         file: "crates/frontends/etcd/src/recipes.rs",
@@ -216,7 +224,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "withdrawn-waiter-gives-up",
-        breaks: "a repeated call fails when an earlier one is withdrawn, although its lease lives",
+        breaks: "a retried call fails when the earlier one is withdrawn, although its lease is alive",
         suite: "etcd-clients",
         check: "a lease lasts for its TTL from the answer",
         file: "crates/frontends/etcd/src/recipes.rs",
@@ -226,7 +234,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "late-answer-names-the-whole-ttl",
-        breaks: "a client counts a TTL that has partly passed at the leader",
+        breaks: "a delayed answer reports a lease's whole TTL, although part of it has passed",
         suite: "etcd-clients",
         check: "a holder keeps its key",
         file: "crates/frontends/etcd/src/leases.rs",
@@ -246,7 +254,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "retention-compacts-to-the-present",
-        breaks: "a mark that is due compacts the younger revisions too",
+        breaks: "automatic compaction also removes the revisions that are younger than the retention",
         suite: "etcd-key-spaces",
         check: "a retention keeps the history of its age",
         file: "crates/models/etcd/src/retention.rs",
@@ -256,7 +264,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "cluster-retention-comes-first",
-        breaks: "the nodes' retention compacts a key space that is to keep its history",
+        breaks: "the cluster's retention overrides the key space's own",
         suite: "etcd-key-spaces",
         check: "a retention keeps the history of its age",
         file: "crates/models/etcd/src/retention.rs",
@@ -266,7 +274,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "etcd",
         name: "marks-are-not-stored",
-        breaks: "each step of automatic compaction begins to count the age anew",
+        breaks: "new marks are not stored, so the age of revisions is counted anew at each step",
         suite: "etcd-key-spaces",
         check: "a retention compacts older history",
         file: "crates/models/etcd/src/retention.rs",

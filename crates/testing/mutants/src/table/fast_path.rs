@@ -1,5 +1,13 @@
-//! Mutants (deliberate bugs) in the fast path, by which a local leader serves a command that has nothing to wait for.
-//! They take it where a request should wait, or let writes that share a log entry affect each other.
+//! Mutants of the *fast path*, by which a leader on the client's own thread serves a command that has nothing to
+//! wait for, and of writes that share a Raft log entry.
+//!
+//! These mutants take the fast path where a request should wait, or let writes of one entry affect each other. A
+//! *session* stores the answers of a client's writes, so that a retry (under ONCE) does not run twice. The
+//! *reactor* is a thread's event loop.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as L1 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -40,7 +48,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "fast-path-reads-a-prepared-slot",
-        breaks: "C1: a GET shows a slot before a transaction that other shards have committed",
+        breaks: "C1: a GET ignores a prepared cross-shard transaction that other shards have committed",
         suite: "holds",
         check: "a prepared slot closes",
         file: "crates/cluster/redis-shard/src/reads/key_reads.rs",
@@ -61,7 +69,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "stored-answer-overtakes-unproposed-writes",
-        breaks: "a leadership transfer fails the writes before a repeated one in their pipeline",
+        breaks: "a retry's stored answer overtakes unproposed writes, which a leadership transfer then fails",
         suite: "holds",
         check: "a repeated write does not overtake",
         file: "crates/cluster/store/src/store/leader_requests.rs",
@@ -71,7 +79,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "fast-path-writes-a-held-slot",
-        breaks: "C1: a SET changes a slot that a transaction has read",
+        breaks: "C1: a SET changes a slot that a cross-shard transaction has locked",
         suite: "holds",
         check: "a prepared slot closes",
         file: "crates/cluster/store/src/store/fast_path.rs",
@@ -81,7 +89,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "batched-set-leaves-a-watch",
-        breaks: "V2: an EXEC is judged before a SET of its watched key is applied",
+        breaks: "V2: an EXEC's watches are checked before an earlier SET of a watched key is applied",
         suite: "holds",
         check: "a set in a shared entry breaks",
         file: "crates/cluster/redis-shard/src/sequencer.rs",
@@ -111,7 +119,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "last-session-of-a-run-not-written",
-        breaks: "S4: the answers of the last session in a run of entries are lost",
+        breaks: "S4: of entries that are applied together, the last session's answers are not stored",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/model/execution/session_table.rs",
@@ -121,7 +129,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "open-session-outlives-its-expiry",
-        breaks: "S3: a session that was forgotten in the same run of entries takes further writes",
+        breaks: "S3: a session takes further writes after it has expired, if all are applied together",
         suite: "holds",
         check: "a session that is forgotten between",
         file: "crates/cluster/store/src/model/execution/session_table.rs",
@@ -181,7 +189,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "outcomes",
         name: "session-fast-path-drops-once",
-        breaks: "S4: a SET under ONCE runs without its session, and so again with each repeat",
+        breaks: "S4: a SET under ONCE runs without its session, so each retry runs it again",
         suite: "everything",
         check: "a session's write runs once and keeps its answer",
         file: "crates/frontends/resp/src/connection/fast_path.rs",
@@ -191,7 +199,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "new-leader-runs-the-end-of-a-pipeline",
-        breaks: "O7: an election fails the first commands of a pipeline",
+        breaks: "O7: a node that returned a pipeline's first requests runs the later ones once it is elected",
         suite: "holds",
         check: "a pipeline is returned as a whole",
         file: "crates/cluster/store/src/store/peers.rs",

@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in the expiry times (*deadlines*) of hash fields (section T of
-//! `docs/internals/rules.md`).
+//! Mutants of the expiry times (*deadlines*) of hash fields.
+//!
+//! A read that finds an expired field waits until a log entry has expired it, so that a later leader with a slower
+//! clock cannot show it again. That entry only hides the field. *Sweeps* (log entries for garbage collection) find
+//! the hash in the expiry index, and remove the rows later.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as T2 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -7,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "read-shows-a-due-field",
-        breaks: "T2: a read of a whole hash goes on although a field is due",
+        breaks: "T2: a read of a whole hash returns a field whose deadline has passed",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/keys/mod.rs",
@@ -27,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "refusal-brings-fields-back",
-        breaks: "T2: fields that a refused command has let expire come back with its rollback",
+        breaks: "T2: the rollback of a failed command revives the fields that it had found expired",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/collections/field_expiry.rs",
@@ -37,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "backlog-is-shown",
-        breaks: "T4: expired fields are seen until their rows are removed",
+        breaks: "T4: expired fields stay visible until a sweep has removed their rows",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/collections/live.rs",
@@ -47,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "sweep-of-fields-believes-the-clock",
-        breaks: "T3: a sweep takes the fields that are due by a clock that has jumped ahead",
+        breaks: "T3: a sweep removes fields by a clock that has jumped ahead",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/gc/expiry.rs",
@@ -57,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "waiting-read-takes-a-new-time",
-        breaks: "T2: a read of a busy hash waits for one removal after the other",
+        breaks: "T2: a read takes a new time after each wait, so it starves while fields keep expiring",
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/cluster/store/src/pending/waiters.rs",
@@ -67,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "field-deadline-is-not-indexed",
-        breaks: "T3: no sweep finds a hash by its fields' deadlines",
+        breaks: "T3: the deadlines of fields are not in the expiry index, so no sweep finds them",
         suite: "scenes",
         check: "every deadline is in the expiry index",
         file: "crates/models/redis/src/collections/access.rs",

@@ -1,4 +1,10 @@
-//! Mutants (deliberate bugs) in reads from followers (R4 to R7 in `docs/internals/rules.md`).
+//! Mutants of linearizable reads at followers.
+//!
+//! A follower asks the leader for a *read index*, and answers once it has applied that index. It leaves expired
+//! keys to the leader, which removes them through the log.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as R4 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -36,7 +42,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "lease-ignores-followers",
-        breaks: "R5: a leader shows an older value than a follower has shown",
+        breaks: "R5: a leader's lease read returns an older value than a follower has already returned",
         suite: "follower-scenes",
         check: "a leader waits for followers",
         file: "crates/cluster/store/src/replica/reads.rs",

@@ -1,4 +1,11 @@
-//! Mutants (deliberate bugs) in deciding which replicas are caught up, and whether a node may stop.
+//! Mutants of deciding which replicas are caught up, and whether a node may stop without costing a shard its
+//! majority.
+//!
+//! Lag is measured in *rounds*, as in section 4.2.1 of the Raft thesis: a round ends when the follower has all that
+//! was committed when it began.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`.
 
 use super::Mutant;
 
@@ -6,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "health",
         name: "silent-follower-counts",
-        breaks: "a follower that has the whole log of an idle shard counts although it is silent",
+        breaks: "an unresponsive follower counts as caught up because it has an idle shard's whole log",
         suite: "health",
         check: "a silent follower of an idle shard is missing",
         file: "crates/cluster/store/src/replica/lag.rs",
@@ -36,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "health",
         name: "stop-trusts-old-round",
-        breaks: "a node may stop although the follower that would replace it has stalled",
+        breaks: "a node may stop although a follower that the majority then needs has stalled",
         suite: "health",
         check: "a follower is behind only after a long delay",
         file: "crates/cluster/store/src/store/may_stop.rs",
@@ -56,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "health",
         name: "two-stop-at-once",
-        breaks: "a store that has reserved its stop counts as a voter",
+        breaks: "a node may stop although the majority then needs another node that is about to stop",
         suite: "health",
         check: "only voters that their own stores confirm count",
         file: "crates/cluster/store/src/store/may_stop.rs",

@@ -1,5 +1,13 @@
-//! Mutants (deliberate bugs) in a shard's part in the two-phase commit of cross-shard transactions (section C
-//! of `docs/internals/rules.md`). A *hold* is a lock that the shard keeps for such transactions.
+//! Mutants of a shard's part in the two-phase commit of cross-shard transactions.
+//!
+//! A *coordinator* commits transactions in *batches*. Its LockSlots takes locks (*holds* in names and checks), and
+//! gets a *lock token*, which expires. Prepare needs that token, and stores the batch's writes in a *prepared row*;
+//! Finish applies or drops them. A shard that was only read gets Release instead. An *optimistic read* takes no
+//! locks: it reads, and then validates that no slot has changed. A *sweep* is a log entry that removes expired
+//! keys. `docs/internals/transactions.md` has the details.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as C1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -7,7 +15,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "write-passes-a-hold",
-        breaks: "C1: a held slot takes writes",
+        breaks: "C1: a write ignores the lock on its key",
         suite: "holds",
         check: "a held slot serves nothing",
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",
@@ -17,7 +25,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "read-passes-a-hold",
-        breaks: "C1: a held or prepared slot serves reads",
+        breaks: "C1: a read ignores the lock on its key, even a prepared one",
         suite: "holds",
         check: "a held slot serves nothing",
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",
@@ -27,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "flush-passes-a-hold",
-        breaks: "C1: a flush does not wait for held slots",
+        breaks: "C1: a flush does not wait for locks",
         suite: "holds",
         check: "requests on all slots wait",
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",
@@ -37,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "split-passes-a-hold",
-        breaks: "C1: a shard splits under a hold",
+        breaks: "C1: a shard splits while a batch has locks in it",
         suite: "holds",
         check: "requests on all slots wait",
         file: "crates/cluster/store/src/membership/split_checker.rs",
@@ -57,7 +65,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "sweep-passes-a-hold",
-        breaks: "C1: a key expires that a batch has found alive",
+        breaks: "C1: a sweep removes a locked key that a batch has read as not expired",
         suite: "holds",
         check: "sweeps leave held slots alone",
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",
@@ -77,7 +85,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "pop-passes-a-hold",
-        breaks: "C1: a pop that has waited for another one runs on a held slot",
+        breaks: "C1: a blocked client's pop that has waited for another pop ignores the lock on its key",
         suite: "holds",
         check: "a pop that waited for another",
         file: "crates/cluster/redis-shard/src/participant/gate.rs",
@@ -107,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "hold-passes-a-removal",
-        breaks: "C2: a LockSlots reads a key that an earlier read is removing",
+        breaks: "C2: a LockSlots reads an expired key whose removal is not applied yet",
         suite: "holds",
         check: "a hold waits until an earlier read",
         file: "crates/cluster/redis-shard/src/participant/fetch.rs",
@@ -117,7 +125,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "hold-begins-again",
-        breaks: "C3: a repeated LockSlots mends a ticket that has timed out",
+        breaks: "C3: a resent LockSlots locks again for a batch whose lock token has expired",
         suite: "holds",
         check: "silence breaks a ticket",
         file: "crates/cluster/redis-shard/src/participant/marking.rs",
@@ -127,7 +135,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "lock-token-of-another-leader",
-        breaks: "C3: a leader takes the ticket of the one before",
+        breaks: "C3: a leader accepts a lock token that its predecessor has issued",
         suite: "holds",
         check: "a ticket means nothing",
         file: "crates/cluster/redis-shard/src/participant/locks.rs",
@@ -137,7 +145,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "prepare-keeps-the-lock-token",
-        breaks: "C3: a prepared hold times out",
+        breaks: "C3: a prepared lock times out",
         suite: "holds",
         check: "sweeps leave held slots alone",
         file: "crates/cluster/redis-shard/src/participant/locks.rs",
@@ -147,7 +155,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "hold-never-times-out",
-        breaks: "C3: the slots of a dead coordinator stay held",
+        breaks: "C3: the unprepared locks of a dead coordinator never time out",
         suite: "holds",
         check: "silence breaks a ticket",
         file: "crates/cluster/redis-shard/src/participant/gate.rs",
@@ -167,7 +175,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "snapshot-without-prepared-row",
-        breaks: "C6: a snapshot lacks what is prepared",
+        breaks: "C6: a Raft snapshot omits the prepared rows",
         suite: "holds",
         check: "a snapshot carries",
         file: "crates/models/redis/src/snapshot/transfer.rs",
@@ -187,7 +195,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "finish-of-any-batch",
-        breaks: "C6: a late Finish ends the next batch",
+        breaks: "C6: a delayed Finish is applied to the next batch's prepared row",
         suite: "holds",
         check: "only its own finish",
         file: "crates/cluster/redis-shard/src/participant/prepared.rs",
@@ -207,7 +215,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "prepare-of-another-term",
-        breaks: "C7: a Prepare counts in any term",
+        breaks: "C7: a Prepare takes effect in another term than that of its lock token",
         suite: "holds",
         check: "a prepare of another term",
         file: "crates/cluster/redis-shard/src/participant/prepared.rs",
@@ -217,7 +225,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "answer-locks-no-slot",
-        breaks: "C10: at a new leader, STATUS says \"never\" between Prepare and Finish",
+        breaks: "C10: at a new leader, ONCE STATUS says that a prepared write will never run",
         suite: "holds",
         check: "status waits for the finish",
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",
@@ -227,7 +235,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "prepare-ignores-sessions",
-        breaks: "C10: a write is prepared whose session has settled it",
+        breaks: "C10: a write is prepared although its session already has an outcome for it",
         suite: "holds",
         check: "a forgotten session stays",
         file: "crates/cluster/redis-shard/src/participant/prepared.rs",
@@ -237,7 +245,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "finish-records-no-answer",
-        breaks: "C10: a repeat of a committed transaction runs again",
+        breaks: "C10: Finish stores no answer in the session, so a retry of the transaction runs again",
         suite: "holds",
         check: "status waits for the finish",
         file: "crates/cluster/redis-shard/src/participant/prepared.rs",
@@ -247,7 +255,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "release-by-lease",
-        breaks: "C11: what a batch writes depends on a lease",
+        breaks: "C11: a batch that writes has a Release confirmed by a leader lease instead of a quorum",
         suite: "holds",
         check: "a lease confirms no release",
         file: "crates/replication/proto/src/properties.rs",
@@ -257,7 +265,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "finish-leaves-generations",
-        breaks: "a shard gives out a batch's generations again",
+        breaks: "a shard reuses the generations (ids of large collections) that a batch has given out",
         suite: "holds",
         check: "the count of generations",
         file: "crates/cluster/redis-shard/src/participant/prepared.rs",
@@ -267,7 +275,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "full-disk-refuses-finish",
-        breaks: "H1: a full disk keeps prepared slots closed",
+        breaks: "H1: a shard with a full disk refuses Finish, so its prepared slots stay locked",
         suite: "holds",
         check: "a full disk takes",
         file: "crates/replication/proto/src/properties.rs",
@@ -277,7 +285,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "watch-misses-a-finish",
-        breaks: "V2: a transaction is judged before the Finish ahead of it is applied",
+        breaks: "V2: an EXEC's watches are checked before an earlier Finish is applied",
         suite: "holds",
         check: "a finish breaks the watch",
         file: "crates/cluster/redis-shard/src/sequencer.rs",
@@ -287,7 +295,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "second-look-misses-a-write",
-        breaks: "C12: a write between two looks is not seen",
+        breaks: "C12: the validation of an optimistic read misses a write",
         suite: "holds",
         check: "a second look sees every change",
         file: "crates/cluster/redis-shard/src/participant/optimistic_reads.rs",
@@ -297,7 +305,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "second-look-misses-a-flush",
-        breaks: "C12: a flush between two looks is not seen",
+        breaks: "C12: the validation of an optimistic read misses a flush",
         suite: "holds",
         check: "a second look sees every change",
         file: "crates/cluster/redis-shard/src/participant/optimistic_reads.rs",
@@ -307,7 +315,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "second-look-trusts-an-old-mark",
-        breaks: "C12: writes count as absent while nobody noted them",
+        breaks: "C12: an optimistic read is valid although it began before the leader tracked changes",
         suite: "holds",
         check: "a second look trusts no mark",
         file: "crates/cluster/redis-shard/src/participant/optimistic_reads.rs",
@@ -317,7 +325,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions over shards",
         name: "second-look-passes-a-hold",
-        breaks: "C12: a prepared slot counts as unchanged",
+        breaks: "C12: the validation of an optimistic read takes a prepared slot for unchanged",
         suite: "holds",
         check: "both looks wait",
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",

@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in the shards of the ordered key spaces, which are divided by key range as in
-//! TiKV, and in the timestamps of transactions.
+//! Mutants of the shards that are not divided by Redis slot, of transaction timestamps, and of long polls.
+//!
+//! *Ordered* key spaces are divided by key range, as in TiKV. Their *safe point* is the timestamp below which old
+//! versions may be collected. One of Redis's databases 1 to 15 can be split off into a *dedicated* shard. A
+//! *session* stores the answers of a client's writes, so that a retry does not run twice.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as P4 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -7,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "key-space-is-made-twice",
-        breaks: "each node that asks for a key space gets a shard of its own",
+        breaks: "the controller creates a key space again for each node that asks for it",
         suite: "key-spaces",
         check: "in a config every slot has one shard",
         file: "crates/cluster/controller/src/key_spaces.rs",
@@ -17,7 +23,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "first-region-begins-again",
-        breaks: "P4: a late instruction gives a replica its first state again",
+        breaks: "P4: a delayed order to create a key space's first shard resets an existing replica",
         suite: "key-spaces",
         check: "shard",
         file: "crates/cluster/store/src/membership/first_region.rs",
@@ -27,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "ordered-split-drops-sessions",
-        breaks: "S2: the new ordered shard has no answers",
+        breaks: "S2: a split does not copy the sessions to the new ordered shard",
         suite: "key-spaces",
         check: "assertion",
         file: "crates/cluster/store/src/replica/split.rs",
@@ -57,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "new-replica-keeps-the-wrong-model",
-        breaks: "a replica that began empty takes ordered calls for Redis's",
+        breaks: "a replica that began empty keeps Redis's data model although its shard is ordered",
         suite: "key-spaces",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/replica/mod.rs",
@@ -77,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "removal-takes-the-neighbours-keys",
-        breaks: "M4: a removed ordered replica erases all keys of the space that it shares",
+        breaks: "M4: removing an ordered replica also erases the keys of shards with the same row prefix",
         suite: "key-spaces",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/model/ordered.rs",
@@ -107,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "database-leaves-with-keys",
-        breaks: "a database that has keys gets an empty shard",
+        breaks: "a database that has keys is split off as if it were empty",
         suite: "databases",
         check: "a database with keys stays",
         file: "crates/cluster/redis-shard/src/rows.rs",
@@ -117,7 +123,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "write-stays-behind-its-database",
-        breaks: "a write behind a database's split runs in the old shard",
+        breaks: "a write that follows its database's split in the log runs in the old shard",
         suite: "databases",
         check: "no write stays behind",
         file: "crates/cluster/store/src/model/redis.rs",
@@ -127,7 +133,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "status-stays-behind-its-database",
-        breaks: "S4: the old shard says of a write in the new one that it never runs",
+        breaks: "S4: the old shard tells ONCE STATUS that a write of the dedicated shard will never run",
         suite: "databases",
         check: "a status is asked where the write ran",
         file: "crates/models/redis/src/dedicated.rs",
@@ -137,7 +143,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "snapshot-forgets-what-has-left",
-        breaks: "after a snapshot a replica does not know that a database has left",
+        breaks: "a replica that installs a snapshot does not learn which databases were split off",
         suite: "databases",
         check: "shard",
         file: "crates/cluster/store/src/snapshots/receive.rs",
@@ -147,7 +153,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "recovery-takes-a-database-back",
-        breaks: "a survivor that has missed the split of a database accepts keys for it, which nobody can read",
+        breaks: "after a forced recovery, a replica that missed a database's split accepts its writes",
         suite: "databases",
         check: "left == right",
         file: "crates/cluster/store/src/model/databases.rs",
@@ -157,7 +163,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "database-is-born-twice",
-        breaks: "P4: a late split gives its first state to a replica that a snapshot has made",
+        breaks: "P4: a split that is applied late resets the new replica, which a snapshot has created",
         suite: "databases",
         check: "its data is here before the split",
         file: "crates/cluster/store/src/membership/split.rs",
@@ -167,7 +173,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "long-poll-misses-a-change",
-        breaks: "a client that waits for a change is not told of it",
+        breaks: "a long poll is not answered when its shard changes",
         suite: "example",
         check: "a change ends a watch",
         file: "crates/cluster/store/src/store/long_polls.rs",
@@ -177,7 +183,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "key spaces",
         name: "long-poll-times-out",
-        breaks: "a client that waits for a change gets an error if there is none",
+        breaks: "a long poll that sees no change ends with an error instead of an answer",
         suite: "example",
         check: "a watch ends with an answer before its timeout",
         file: "crates/cluster/store/src/store/long_polls.rs",

@@ -1,4 +1,11 @@
-//! Mutants (deliberate bugs) in the size limits, and in oversized answers that exactly-once sessions store.
+//! Mutants of the size limits, and of oversized answers in exactly-once sessions.
+//!
+//! Whatever a write stores must be possible to read, remove, back up and restore. So scripts and RESTORE have the
+//! same limits as plain commands, and replies and backup pages have room for the largest stored item. A *session*
+//! stores the answers of a client's writes, so that a retry does not run twice.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as B4 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -6,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "script-stores-long-element",
-        breaks: "B4: a script's arguments are limited only by its effects",
+        breaks: "B4: a script can pass a command an argument that exceeds the limit on values",
         suite: "limits",
         check: "what is stored can be read back",
         file: "crates/models/redis/src/commands/limits.rs",
@@ -16,7 +23,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "script-stores-long-field",
-        breaks: "B4: a script's field and value are limited only one by one",
+        breaks: "B4: a script's hash field and value are checked separately, but not their total size",
         suite: "limits",
         check: "what is stored can be read back",
         file: "crates/models/redis/src/commands/limits.rs",
@@ -26,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "restore-unpacks-long-field",
-        breaks: "B4: RESTORE limits a compressed field and its value only one by one",
+        breaks: "B4: RESTORE checks a compressed hash field and its value, but not their total size",
         suite: "limits",
         check: "what is stored can be read back",
         file: "crates/models/redis/src/commands/dump/mod.rs",
@@ -66,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "page-holds-only-a-value",
-        breaks: "B4: a page of a backup has room for the longest value, but not for what an older release has stored",
+        breaks: "B4: a backup page has no room for an oversized element that an older release has stored",
         suite: "limits",
         check: "what is ",
         file: "crates/models/redis/src/backup/records.rs",
@@ -86,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "long-reply-evicts-sessions",
-        breaks: "S9: a session table that is too large forgets its oldest sessions before an oversized answer",
+        breaks: "S9: a full session table evicts its oldest sessions instead of an oversized answer",
         suite: "limits",
         check: "an oversized reply ends no other session",
         file: "crates/cluster/store/src/replica/session_expiry.rs",
@@ -96,7 +103,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "limits",
         name: "dropped-answer-runs-again",
-        breaks: "S9: a write whose answer was dropped counts as new",
+        breaks: "S9: the retry of a write whose answer was dropped runs again",
         suite: "limits",
         check: "a write whose answer was dropped does not run again",
         file: "crates/models/common/src/sessions.rs",

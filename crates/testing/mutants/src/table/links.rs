@@ -1,5 +1,12 @@
-//! Mutants (deliberate bugs) in connections through a third node (*circuits*) while a link is cut, and in the queues
-//! for a slow link.
+//! Mutants of the transport between stores (nodes) when a link is cut or slow.
+//!
+//! Two stores without a direct connection use a *circuit* through a third. A circuit has no *worker links*, the
+//! extra connections of a store's threads. On a slow link, heartbeats and short messages go first. Long messages
+//! are cut into *pieces*, and their *streams* take turns.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as N1 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -27,7 +34,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "links",
         name: "write-forwarded-until-its-deadline",
-        breaks: "O3: the refusal of a write that was never proposed comes after its deadline",
+        breaks: "O3: a write is forwarded with no time in reserve, so its refusal arrives after its deadline",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/requests/forwarding.rs",
@@ -37,7 +44,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "links",
         name: "full-connection-is-closed",
-        breaks: "N4: a connection is closed when too much waits for it, although its peer reads",
+        breaks: "N4: a connection is closed when its send queue is long, although its peer is reading",
         suite: "slow-links",
         check: "a slow link closes no connection",
         file: "crates/replication/transport/src/outbox.rs",
@@ -47,7 +54,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "links",
         name: "medium-messages-in-arrival-order",
-        breaks: "N5: messages that are too short for pieces go straight into frames, where no heartbeat passes them",
+        breaks: "N5: messages that are too short for pieces bypass the priorities, and delay heartbeats",
         suite: "slow-links",
         check: "a slow link causes no election",
         file: "crates/replication/transport/src/outbox.rs",
@@ -67,7 +74,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "links",
         name: "long-messages-take-all-places",
-        breaks: "N5: a message of a few pieces waits for the end of one of the longest",
+        breaks: "N5: very long messages occupy all streams, so a much shorter one waits until one ends",
         suite: "slow-links",
         check: "small appends do not wait for large ones",
         file: "crates/replication/transport/src/pieces.rs",
@@ -97,7 +104,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "links",
         name: "backlog-without-limit",
-        breaks: "N6: a slow follower's link holds the windows of all shards, and all that is published",
+        breaks: "N6: the messages that may be dropped queue up for a slow peer without a limit",
         suite: "slow-links",
         check: "the backlog for a slow follower is bounded",
         file: "crates/replication/transport/src/backlog.rs",

@@ -1,5 +1,13 @@
-//! Mutants (deliberate bugs) in pub/sub and CLIENT TRACKING: confirming subscriptions, noticing lost
-//! messages, and invalidating clients' caches (E4 to E7 in `docs/internals/rules.md`).
+//! Mutants of pub/sub and CLIENT TRACKING: confirming subscriptions, noticing lost messages, and invalidating
+//! caches.
+//!
+//! A worker (a node's thread) confirms SUBSCRIBE once all stores (nodes) have answered its *probe* with an *echo*.
+//! Messages and echoes name their shard's last publishing log entry, so a worker notices a loss, and disconnects
+//! its subscribers. Leaders send changed keys in numbered *reports*; if one may be lost, all cached keys are
+//! invalidated.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as E4 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -17,7 +25,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "silent-store-awaited-for-ever",
-        breaks: "E4: a silent store holds up a confirmation without a bound",
+        breaks: "E4: an unresponsive store delays the reply to SUBSCRIBE for ever",
         suite: "scenes",
         check: "a confirmation comes in time",
         file: "crates/cluster/redis-shard/src/pubsub/confirmations.rs",
@@ -27,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "echo-shows-no-gap",
-        breaks: "E5: a lost message is noticed only when another follows",
+        breaks: "E5: echoes are not checked, so a lost message is noticed only when another follows",
         suite: "scenes",
         check: "subscriptions end if messages are lost",
         file: "crates/cluster/redis-shard/src/pubsub/listening.rs",
@@ -57,7 +65,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "followers-vouch-for-nothing",
-        breaks: "E5: a leader that crashes and is elected again ends subscriptions",
+        breaks: "E5: subscribers are disconnected when a leader crashes and is re-elected, with nothing lost",
         suite: "scenes",
         check: "subscriptions end if messages are lost",
         file: "crates/cluster/redis-shard/src/pubsub/gaps.rs",
@@ -67,7 +75,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "caches",
         name: "new-leader-keeps-caches",
-        breaks: "E7: caches are kept although the last leader may not have reported everything",
+        breaks: "E7: caches stay valid after an election, although the old leader's last reports may be lost",
         suite: "scenes",
         check: "no cache stays stale",
         file: "crates/cluster/redis-shard/src/pubsub/key_sources.rs",
@@ -127,7 +135,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "followers-set-no-beginning",
-        breaks: "E5: a subscription from an election is ended for a message that is older",
+        breaks: "E5: a client that subscribes during an election is disconnected over an older message",
         suite: "scenes",
         check: "subscriptions end if messages are lost",
         file: "crates/cluster/redis-shard/src/pubsub/listening.rs",
@@ -147,7 +155,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "one-subscriber-unsubscribes-all",
-        breaks: "E5: when a subscriber leaves, its worker forgets the topic's other subscribers",
+        breaks: "E5: when one subscriber leaves, its worker forgets the channel's other subscribers",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/frontends/worker/src/subscribers.rs",

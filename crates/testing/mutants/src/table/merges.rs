@@ -1,4 +1,12 @@
-//! Mutants (deliberate bugs) in merging shards (section F of `docs/internals/rules.md`).
+//! Mutants of merging two adjacent shards, the *left* and the *right* one.
+//!
+//! Each *freezes* by a log entry, and then serves nothing. The left leader commits the merge once every replica of
+//! both is durably frozen, or else rolls it back; the right shard follows that decision. If both are large, the
+//! rows of one are copied into the other's *space* (row prefix) before the freeze. A *generation* is the unique
+//! number in the row keys of a large collection.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as F1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -26,7 +34,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "merges",
         name: "ready-before-durable",
-        breaks: "F2: a replica is ready before its freeze is durable",
+        breaks: "F2: a replica reports that it is frozen before its freeze is durable",
         suite: "merges",
         check: "a merge waits for every replica",
         file: "crates/cluster/store/src/store/merge_decisions.rs",
@@ -36,7 +44,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "merges",
         name: "merge-without-all-replicas",
-        breaks: "F2: a merge is committed when the two leaders are ready",
+        breaks: "F2: a merge is committed before all replicas are frozen",
         suite: "merges",
         check: "all replicas of a merged shard are frozen",
         file: "crates/cluster/store/src/store/merge_decisions.rs",
@@ -146,7 +154,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "merges",
         name: "empty-replica-asks-nobody",
-        breaks: "F3: a replica without state outlives the merge of its shard",
+        breaks: "F3: an uninitialized replica never learns that its shard was merged, and is not removed",
         suite: "merges",
         check: "the replicas of merged shards end",
         file: "crates/cluster/store/src/shards/shard_map.rs",
@@ -186,7 +194,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "merges",
         name: "freeze-waits-for-stuck-batch",
-        breaks: "F1: the right shard waits for a lock whose batch waits for the frozen left shard",
+        breaks: "F1: the right shard's freeze waits for a transaction that waits for the frozen left shard",
         suite: "batches",
         check: "the right shard freezes soon",
         file: "crates/cluster/redis-shard/src/participant/gate.rs",
@@ -206,7 +214,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "merges",
         name: "copy-for-both-neighbors",
-        breaks: "F8: two merges begin one shard's copy anew in turns",
+        breaks: "F8: merges with both neighbors keep restarting each other's copy of the shard between them",
         suite: "merges",
         check: "one of the merges succeeds",
         file: "crates/cluster/store/src/membership/copying.rs",
@@ -216,7 +224,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "merges",
         name: "merge-is-done-by-the-controllers-map",
-        breaks: "F9: a merge is called done while a split that the controller has not heard of has made the border",
+        breaks: "F9: a merge is reported as done by the controller's map, which lacks a recent split there",
         suite: "merges",
         check: "a merge is done when it says so",
         file: "crates/cluster/store/src/requests/merge_answers.rs",

@@ -1,6 +1,12 @@
-//! Mutants (deliberate bugs) in the order of pub/sub messages across shards (E9 to E12 in
-//! `docs/internals/rules.md`). A *receipt* acknowledges that messages have reached their subscribers' worker
-//! thread.
+//! Mutants of the order of pub/sub messages across shards.
+//!
+//! A write is answered only when the subscribers' workers (threads) have sent *receipts* for its messages, so a
+//! later write's messages cannot overtake them. A store (node) that owes a receipt for too long is *overdue*, and a
+//! log entry ends the wait for it. A worker's *delivery lease* assures it that it is not overdue. A *batch* of
+//! cross-shard transactions publishes once, by its commit decision.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as E9 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -38,7 +44,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "slow-subscriber-awaited-for-ever",
-        breaks: "E10: a store that is connected and lags holds up every write",
+        breaks: "E10: a connected store that lags never becomes overdue, and blocks every write",
         suite: "batches",
         check: "a subscriber holds up writers briefly",
         file: "crates/cluster/redis-shard/src/pubsub/receipts.rs",
@@ -48,7 +54,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "lagging-subscriber-awaited-again",
-        breaks: "E10: a receipt of any age makes writers wait for its store again",
+        breaks: "E10: one late receipt is enough to make writers wait for an overdue store again",
         suite: "batches",
         check: "a subscriber holds up writers briefly",
         file: "crates/cluster/redis-shard/src/pubsub/receipts.rs",
@@ -88,7 +94,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "answered-entry-is-resent-as-awaited",
-        breaks: "E11: a store that has restarted takes old messages of two shards for ones in their order",
+        breaks: "E11: resent messages are marked as awaited, so a restarted store trusts their order",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
@@ -108,7 +114,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "batch-finishes-without-receipts",
-        breaks: "E12: a batch is answered and frees its keys before the subscribers have its messages",
+        breaks: "E12: a batch replies and releases its locks before its messages have their receipts",
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/redis-shard/src/worker/coordinating.rs",
@@ -118,7 +124,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "decision-told-without-receipts",
-        breaks: "E12: a shard that asks for a decision frees its keys before the subscribers have the messages",
+        breaks: "E12: the coordinator tells a shard its decision before the messages have their receipts",
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/redis-shard/src/coordinator/leader.rs",
@@ -128,7 +134,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "split-without-receipts",
-        breaks: "E12: the new shard of a split publishes ahead of the old one",
+        breaks: "E12: a shard splits without its receipts, so the new shard's messages overtake the old ones",
         suite: "batches",
         check: "a subscriber gets messages in the order of their commands",
         file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",

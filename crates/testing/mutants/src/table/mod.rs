@@ -1,6 +1,9 @@
 //! The table of mutants, which are deliberate bugs that the tests must catch. Each has a name, what it breaks, the
 //! suite and the check that are expected to catch it, and the text that it replaces. Each module has the mutants of one
 //! subject.
+//!
+//! The checks' messages state the property that should hold, such as "a master that serves stays". To see what one
+//! tests, search `crates/` for its text.
 
 mod admission;
 mod applies;
@@ -58,7 +61,7 @@ mod watches;
 mod workers;
 mod zones;
 
-/// The suites that are no profile of the simulator:
+/// The suites that are not profiles of the simulator:
 ///
 /// - `admission`: overload, and the rule for timeouts, `crates/testing/sim/tests/admission.rs`
 /// - `bad-disks`: disks that are slow or hang, `crates/testing/sim/tests/bad_disks.rs`
@@ -140,9 +143,9 @@ pub const COMPONENT_SUITES: [&str; 37] = [
 pub struct Mutant {
     /// The part of the system.
     pub area: &'static str,
-    /// What it is called.
+    /// Its unique name, for `--only`.
     pub name: &'static str,
-    /// The rule or property that it breaks, and how.
+    /// The bug in words, after the code of the rule in `docs/internals/rules.md` that it breaks, if there is one.
     pub breaks: &'static str,
     /// The tests that should catch it: a profile of the simulator, or one of the [`COMPONENT_SUITES`].
     pub suite: &'static str,
@@ -150,15 +153,15 @@ pub struct Mutant {
     pub check: &'static str,
     /// The file that it changes.
     pub file: &'static str,
-    /// A text that occurs in the file once. The part between backquotes is what the mutant replaces, the rest only says
-    /// where that stands. Backquotes with nothing between them are a place to insert something. White space and
+    /// A text that occurs in the file once. The part between backquotes is what the mutant replaces, and the rest only
+    /// locates it. Backquotes with nothing between them are a place to insert something. White space and
     /// comments do not count.
     pub original: &'static str,
-    /// What stands there while the mutant is active.
+    /// The code that runs in place of the backquoted part while the mutant is active.
     pub replacement: &'static str,
 }
 
-/// All of them, by subject.
+/// All mutants, by subject.
 #[must_use]
 pub fn mutants() -> Vec<Mutant> {
     [

@@ -1,4 +1,10 @@
-//! Mutants (deliberate bugs) in JSON documents and Bloom filters.
+//! Mutants of JSON documents and Bloom filters.
+//!
+//! A short document is stored in its key's value, and a long one in *chunks* that this value lists. A Bloom filter
+//! grows by adding *layers*, whose bits are stored in *pages*.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`.
 
 use super::Mutant;
 
@@ -6,7 +12,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "replaced-chunk-stays",
-        breaks: "a document that shrinks leaves the chunks that it no longer lists",
+        breaks: "a document that shrinks does not delete the chunks that it no longer lists",
         suite: "scenes",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/json/document.rs",

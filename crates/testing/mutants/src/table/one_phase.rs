@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in the one-phase commit of transactions on ordered keys, and in fetching their
-//! timestamps (D4 and D5 in `docs/internals/rules.md`).
+//! Mutants of the one-phase commit of TiKV-style transactions, and of fetching their timestamps.
+//!
+//! A reader above a commit's timestamp must see that commit, but there are no locks to meet. So the leader *marks*
+//! the keys in memory before it asks the timestamp *oracle*, and later requests for them wait until the commit is
+//! applied.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as D4 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -47,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "read-index-passes-marks",
-        breaks: "D4: a follower reads without a commit that has a lower timestamp",
+        breaks: "D4: a read index ignores marks, so a follower misses a commit with a lower timestamp",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
         file: "crates/cluster/ordered-shard/src/one_phase.rs",
@@ -57,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "locks-pass-marked-keys",
-        breaks: "D4: a pessimistic lock reads a key ahead of a commit with a lower timestamp",
+        breaks: "D4: a pessimistic lock ignores marks, and misses a commit with a lower timestamp",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
         file: "crates/cluster/ordered-shard/src/one_phase.rs",
@@ -67,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "marks-outlive-their-term",
-        breaks: "D4: a commit keeps a timestamp from before another replica led",
+        breaks: "D4: a re-elected leader proposes a commit with a timestamp from its earlier term",
         suite: "one-phase",
         check: "a snapshot has exactly the commits up to its timestamp",
         file: "crates/cluster/store/src/model/leading.rs",

@@ -1,5 +1,12 @@
-//! Mutants (deliberate bugs) in commands on several slots of one shard, which run without the coordinator of
-//! cross-shard transactions (C15 and C16 in `docs/internals/rules.md`).
+//! Mutants of commands on several slots of one shard.
+//!
+//! They run at that shard's leader, without the *coordinator* of cross-shard transactions. So the leader must check
+//! every key against the locks of such transactions, and against splits. If a key has moved, the request goes to
+//! the coordinator under the same exactly-once *session*.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as C15 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -20,7 +27,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "watched-slots-not-checked",
-        breaks: "C15: a transaction passes the lock on a key that it only watches",
+        breaks: "C15: a transaction ignores the lock on a key that it only watches",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",
@@ -30,7 +37,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "lock-checked-for-the-first-key",
-        breaks: "C15: a read passes the lock on one of its later keys",
+        breaks: "C15: a read checks only its first key against locks",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/redis-shard/src/participant/footprint.rs",
@@ -50,7 +57,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "answers-of-an-mset-stay-with-its-first-key",
-        breaks: "S5: after a split, a retry writes the keys of the new shard again",
+        breaks: "S5: after a split, the retry of an MSET writes the keys of the new shard again",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/redis-shard/src/execution.rs",
@@ -60,7 +67,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "shard-attempt-is-overtaken",
-        breaks: "C15: a connection's next request is sent while one waits at a shard",
+        breaks: "C15: a connection's next request is sent while the previous may still go to the coordinator",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/store/src/requests/ordering_queues/cross_shard.rs",
@@ -70,7 +77,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: AREA,
         name: "follower-reads-several-slots",
-        breaks: "C15: a follower shows a later write beside a slot that is still prepared",
+        breaks: "C15: a follower's read of several slots shows a later write, but not a prepared transaction",
         suite: "batches",
         check: REPLY,
         file: "crates/cluster/redis-shard/src/reads/follower.rs",

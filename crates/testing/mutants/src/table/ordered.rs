@@ -1,5 +1,13 @@
-//! Mutants (deliberate bugs) in TiKV-style transactions on ordered keys: their data model, their coordinator,
-//! and the safe point of garbage collection.
+//! Mutants of TiKV-style (Percolator) transactions on ordered keys.
+//!
+//! A transaction reads at its start timestamp, *prewrites* (locks) its keys, and commits its *primary* key first,
+//! which decides it. A reader that meets a lock asks the primary, and may *push* the transaction to commit after
+//! the read. The *collector* resolves old locks, and then removes the versions that no snapshot at or above the
+//! *safe point* sees.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as O1 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -27,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "prewrite-misses-a-conflict",
-        breaks: "a write since the transaction's start does not stop it",
+        breaks: "a prewrite succeeds although its key was written after the transaction's start",
         suite: "ordered",
         check: "concurrent transactions never both write a key",
         file: "crates/models/ordered/src/percolator/history.rs",
@@ -57,7 +65,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "expired-primary-stays-locked",
-        breaks: "a transaction is declared dead, and can still commit",
+        breaks: "an expired transaction is reported as rolled back, but can still commit",
         suite: "ordered",
         check: "a transaction ends as its client is told",
         file: "crates/models/ordered/src/percolator/status.rs",
@@ -67,7 +75,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "collection-takes-a-visible-version",
-        breaks: "the version that snapshots at the safe point see is removed",
+        breaks: "the collector removes the version that a snapshot at the safe point reads",
         suite: "ordered",
         check: "a transaction reads its snapshot",
         file: "crates/models/ordered/src/percolator/collect.rs",
@@ -87,7 +95,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "reverse-scan-ends-at-a-border",
-        breaks: "a descending scan leaves out the shards below the first",
+        breaks: "a descending scan stops at the end of the first shard that it reads",
         suite: "ordered",
         check: "raw keys are linearizable",
         file: "crates/models/ordered/src/page.rs",
@@ -107,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "commit-at-the-start",
-        breaks: "the commit's timestamp is not taken after the prewrite",
+        breaks: "the commit timestamp is the start timestamp plus 1, not a new one taken after the prewrite",
         suite: "ordered",
         check: "a transaction reads its snapshot",
         file: "crates/base/client-core/src/ordered/commit.rs",
@@ -117,7 +125,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "secondary-commits-first",
-        breaks: "the last batch is committed in place of that with the primary key",
+        breaks: "the last batch of keys is committed in place of the one with the primary key",
         suite: "ordered",
         check: "a transaction reads its snapshot",
         file: "crates/base/client-core/src/ordered/commit.rs",
@@ -167,7 +175,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "collector-resolves-one-shard",
-        breaks: "commits are collected while other shards have locks that depend on them",
+        breaks: "the collector removes commit records while locks in other shards still depend on them",
         suite: "ordered",
         check: "a transaction ends as its client is told",
         file: "crates/cluster/ordered-shard/src/collector.rs",
@@ -187,7 +195,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "retention-in-the-wrong-unit",
-        breaks: "milliseconds are subtracted from a timestamp",
+        breaks: "the collector subtracts its retention from a timestamp without converting milliseconds",
         suite: "ordered",
         check: "a transaction is not refused within the retention",
         file: "crates/cluster/ordered-shard/src/collector.rs",
@@ -197,7 +205,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "safe-point-passes-a-hold",
-        breaks: "the snapshot of a running backup is collected",
+        breaks: "the safe point advances beyond the timestamp of a running backup",
         suite: "ordered",
         check: "a snapshot that is held can be read",
         file: "crates/cluster/controller/src/safe_point.rs",
@@ -207,7 +215,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "commit-ignores-the-push",
-        breaks: "D1: a transaction commits below a reader that has passed its locks",
+        breaks: "D1: a pushed transaction commits below the timestamp of the reader that pushed it",
         suite: "ordered",
         check: "a transaction reads its snapshot",
         file: "crates/models/ordered/src/percolator/history.rs",
@@ -217,7 +225,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "push-is-not-stored",
-        breaks: "D1: a reader is told that it may pass, and the lock stays as it was",
+        breaks: "D1: a reader is told that its push has succeeded, but the lock does not record it",
         suite: "locks",
         check: "a writer commits after the readers that have passed it",
         file: "crates/models/ordered/src/percolator/status.rs",
@@ -227,7 +235,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "range-rollback-ends-at-a-border",
-        breaks: "a rollback without keys leaves the locks behind a split",
+        breaks: "a rollback of a key range stops at the end of the first shard, and leaves the other locks",
         suite: "locks",
         check: "a rollback without keys removes exactly its pessimistic locks",
         file: "crates/models/ordered/src/percolator/pessimistic.rs",
@@ -257,7 +265,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "ordered keys",
         name: "wait-begins-anew-with-each-report",
-        breaks: "a wait is never known to have lasted, so no deadlock is found",
+        breaks: "each report of a lock wait resets its start, so no deadlock is ever confirmed",
         suite: "locks",
         check: "a deadlock is found",
         file: "crates/cluster/controller/src/wait_graph.rs",

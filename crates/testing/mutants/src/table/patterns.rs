@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in subscription patterns that are too costly to match within one iteration of
-//! the event loop (E15 in `docs/internals/rules.md`).
+//! Mutants of PSUBSCRIBE patterns that are too costly to match within one iteration of the event loop.
+//!
+//! Beyond its budget, a sender treats every pattern as a match, and a receiver holds the log entry's messages until
+//! a thread pool has matched them. It postpones its *receipt*, for which the writer's answer waits, without
+//! counting as unresponsive.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as E15 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -27,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "receipt-before-matching",
-        breaks: "E15: writers are answered while their messages wait to be matched, and can outpace that",
+        breaks: "E15: a receipt is sent before its messages are matched, so writers can outpace the matching",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
@@ -37,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "postponing-store-is-overdue",
-        breaks: "E15: a store that is at work on its patterns counts as silent",
+        breaks: "E15: a node that postpones its receipts to match patterns counts as unresponsive",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/pubsub/receipts.rs",

@@ -1,5 +1,14 @@
-//! Mutants (deliberate bugs) that lose data in a crash: in the Raft log, in snapshots, and in what is applied from
-//! them.
+//! Mutants that lose data in a crash: in the Raft log, in snapshots, and in what is applied from them.
+//!
+//! The shards of a worker (thread) share one log. Its files are recycled *segments* of checksummed *frames*. A
+//! segment's *begin record* links it to the previous one, and the log records its oldest and newest segment. The
+//! *engine* is the LSM tree with the applied state, where each shard has a *space* (row prefix). A replica that may
+//! have lost votes or entries is *quarantined*: it does not vote until it is *rebuilt* from its peers. "Raft 5.1"
+//! and "thesis 10.2.1" are sections of the Raft paper and of Ongaro's thesis.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as P1 name rules in
+//! `docs/internals/rules.md`.
 
 use super::*;
 
@@ -36,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "engine-not-durable-at-open",
-        breaks: "P1: what the engine shows after a kill is vouched for",
+        breaks: "P1: a restarted node treats the engine's unsynced contents as durable",
         suite: "everything",
         check: "a process stops only for what its disks do",
         file: "crates/testing/sim/src/cluster/process.rs",
@@ -46,7 +55,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "torn-tail-accepted",
-        breaks: "P: a record's checksum is not looked at",
+        breaks: "P: recovery does not verify the checksum of a frame's body",
         suite: "everything",
         check: "what was vouched for survives",
         file: "crates/replication/storage/src/log/frame.rs",
@@ -56,7 +65,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "record-seed-ignored",
-        breaks: "P3: old records of a recycled segment are valid",
+        breaks: "P3: the stale frames in a recycled segment have valid checksums",
         suite: "everything",
         check: "a process stops only for what its disks do",
         file: "crates/replication/storage/src/log/frame.rs",
@@ -76,7 +85,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "begin-record-before-its-frames",
-        breaks: "P1: the record that vouches for the recovered tail may be durable before it",
+        breaks: "P1: a new begin record may be durable before the recovered frames that it refers to",
         suite: "log",
         check: "recovered what never was",
         file: "crates/replication/storage/src/log/recover.rs",
@@ -86,7 +95,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "void-frames-replayed",
-        breaks: "P3: frames behind the end of a closed segment are replayed",
+        breaks: "P3: recovery replays frames beyond the recorded end of a closed segment",
         suite: "log",
         check: "recovered what never was",
         file: "crates/replication/storage/src/log/recover.rs",
@@ -96,7 +105,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "segment-name-not-synced",
-        breaks: "P1: the name of a new segment may get lost",
+        breaks: "P1: the directory is not synced, so a crash can lose a new segment's name",
         suite: "everything",
         check: "what was vouched for survives",
         file: "crates/replication/storage/src/log/pool.rs",
@@ -106,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "segment-begun-before-the-last-was-synced",
-        breaks: "P: a sync leaves out the segment before",
+        breaks: "P: a new segment begins without a sync of the previous one",
         suite: "everything",
         check: "a process stops only for what its disks do",
         file: "crates/replication/storage/src/log/raft_log.rs",
@@ -116,7 +125,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "segment-freed-too-early",
-        breaks: "P: a segment goes before the records that replace its own are durable",
+        breaks: "P: a segment is freed before the copies of its live records are durable",
         suite: "log",
         check: "recovered what never was",
         file: "crates/replication/storage/src/log/gc.rs",
@@ -136,7 +145,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "moved-entries-cut-the-tail",
-        breaks: "P: entries that were moved to a newer segment cut those behind them",
+        breaks: "P: replaying entries that were copied to a newer segment truncates the entries after them",
         suite: "log",
         check: "recovered what never was",
         file: "crates/replication/storage/src/log/replay.rs",
@@ -146,7 +155,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "overwritten-entries-come-back",
-        breaks: "P: recovery keeps the entries behind an overwritten one",
+        breaks: "P: recovery keeps the entries after an overwritten one",
         suite: "everything",
         check: "what was vouched for survives",
         file: "crates/replication/storage/src/log/entries.rs",
@@ -156,7 +165,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "damage-ignored",
-        breaks: "P3: a replica whose log was damaged goes on with what is left",
+        breaks: "P3: a replica whose log is damaged is not quarantined",
         suite: "disk",
         check: "what was vouched for survives",
         file: "crates/cluster/store/src/store/open.rs",
@@ -166,7 +175,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "rebuild-ignores-the-answers",
-        breaks: "P3: a rebuilt log begins in a term in which the replica may have lost something",
+        breaks: "P3: a rebuild ignores the voters' terms, so the replica may vote twice in a term",
         suite: "disk",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/store/src/repair/rebuild.rs",
@@ -176,7 +185,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "split-ends-a-quarantine",
-        breaks: "P3: a split that is applied again gives a replica that was lost with the engine its first state, and a vote",
+        breaks: "P3: replaying a split recreates a replica that was lost with the engine, and lets it vote",
         suite: "splits",
         check: "a damaged replica is quarantined",
         file: "crates/cluster/store/src/membership/split.rs",
@@ -186,7 +195,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "returned-replica-is-no-orphan",
-        breaks: "P3: the first replica in a new engine hides a later one of its shard, which is created again as if it were new",
+        breaks: "P3: an older replica in a new engine hides a lost later one, which is then created as new",
         suite: "moves",
         check: "a damaged replica is quarantined",
         file: "crates/cluster/store/src/repair/losses.rs",
@@ -206,7 +215,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "lost-log-spares-new-replicas",
-        breaks: "P3: a new replica whose log was lost begins again, and forgets what it has voted and acknowledged",
+        breaks: "P3: a new replica whose log was lost is not quarantined, and forgets its vote and entries",
         suite: "repairs",
         check: "a replica whose log was lost is quarantined",
         file: "crates/cluster/store/src/repair/losses.rs",
@@ -246,7 +255,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "cut-segment-of-an-earlier-release",
-        breaks: "P10: a segment without its length in the header is cut short, and opens without the last entries",
+        breaks: "P10: a truncated segment of an older release, whose header has no length, opens unnoticed",
         suite: "workers",
         check: "a cut segment is noticed",
         file: "crates/replication/storage/src/log/recover.rs",
@@ -266,7 +275,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "persistence",
         name: "oldest-segment-is-not-missed",
-        breaks: "P10: a lost segment passes for one that was freed",
+        breaks: "P10: a lost oldest segment is taken for one that was freed",
         suite: "workers",
         check: "a lost segment is noticed",
         file: "crates/replication/storage/src/log/chain.rs",
@@ -366,7 +375,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "snapshots",
         name: "snapshot-behind-its-data",
-        breaks: "P5: a snapshot's applied index is below what it holds",
+        breaks: "P5: a snapshot's index is lower than that of the last entry in its data",
         suite: "everything",
         check: "shard",
         file: "crates/cluster/store/src/snapshots/send.rs",
@@ -379,7 +388,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "snapshots",
         name: "missing-chunk-unnoticed",
-        breaks: "P5: a lost chunk is not missed",
+        breaks: "P5: the receiver of a snapshot does not notice a missing chunk",
         suite: "everything",
         check: "the state engine can be read",
         file: "crates/cluster/store/src/snapshots/receive.rs",
@@ -389,7 +398,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "snapshots",
         name: "resume-skips-what-was-lost",
-        breaks: "P5: a snapshot goes on behind the chunks that were lost with a connection",
+        breaks: "P5: a resumed snapshot skips the chunks that were lost with the connection",
         suite: "everything",
         check: "the state engine can be read",
         file: "crates/replication/member/src/chunks.rs",
@@ -399,7 +408,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "snapshots",
         name: "snapshot-without-the-shards-time",
-        breaks: "T1: a snapshot leaves the shard's time out",
+        breaks: "T1: installing a snapshot does not restore the shard's time, its log's highest timestamp",
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/replica/mod.rs",
@@ -419,7 +428,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "snapshots",
         name: "log-reset-not-finished",
-        breaks: "P5: an engine ahead of the log is not taken for an installed snapshot",
+        breaks: "P5: a restart does not finish a snapshot that is installed in the engine but not in the log",
         suite: "everything",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/store/src/store/open.rs",
@@ -439,7 +448,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "snapshots",
         name: "space-used-again",
-        breaks: "P5: a snapshot is staged among the leftovers of another",
+        breaks: "P5: a snapshot is loaded into a space that still has the rows of another",
         suite: "everything",
         check: "a session table's totals are exact",
         file: "crates/cluster/store/src/store/open.rs",
@@ -459,7 +468,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "snapshots",
         name: "fed-from-behind",
-        breaks: "a follower sends a snapshot behind what its leader asked for",
+        breaks: "a follower that sends a snapshot for its leader sends an older one than was requested",
         suite: "everything",
         check: "shard",
         file: "crates/cluster/store/src/snapshots/source.rs",
@@ -469,7 +478,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "snapshots",
         name: "waits-for-a-dead-feeder",
-        breaks: "a leader waits for ever for a snapshot that it asked a follower for",
+        breaks: "a leader waits for ever for a dead follower to send a snapshot in its place",
         suite: "everything",
         check: "all replicas become equal once faults have ended",
         file: "crates/cluster/store/src/snapshots/source.rs",
@@ -479,7 +488,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "applying",
         name: "applied-index-in-a-batch-of-its-own",
-        breaks: "the applied index is not written with what was applied",
+        breaks: "the applied index is not written atomically with the rows of its entries",
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/cluster/store/src/store/apply.rs",
@@ -502,7 +511,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "log GC",
         name: "log-gc-above-durable",
-        breaks: "log GC takes entries that the engine has not made durable",
+        breaks: "log compaction drops entries whose effects the engine has not made durable",
         suite: "everything",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/store/src/store/log_gc.rs",

@@ -1,4 +1,13 @@
-//! Mutants (deliberate bugs) in the order of a connection's pipelined commands across slots.
+//! Mutants of the order of a connection's pipelined commands across slots.
+//!
+//! Commands for one slot keep their order in an *ordering queue*. Across slots, a command that announces work, such
+//! as a push, waits for earlier writes; with `pipeline_order = full` every command waits. A *gathered* pipeline is
+//! one request whose *steps* are the commands. The *coordinator* runs cross-shard requests, including scripts that
+//! turn out to need another shard. An MGET across shards reads without locks, and then validates that nothing has
+//! changed.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as Q1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -26,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "undeclared-key-is-overtaken",
-        breaks: "Q5: with the order `slot`, a command passes a script that may use its key",
+        breaks: "Q5: with `pipeline_order = slot`, a command overtakes a script that may use its key",
         suite: "transactions",
         check: "transactions are strictly serializable",
         file: "crates/frontends/resp/src/connection/pipeline/mod.rs",
@@ -36,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "assigned-variable-counts-as-key",
-        breaks: "Q5: a script counts as using only its declared keys although it assigns another name",
+        breaks: "Q5: a script's variable counts as a declared key although it is also assigned another value",
         suite: "sessions",
         check: "requests are sent in their order",
         file: "crates/frontends/resp/src/connection/pipeline/declared_keys.rs",
@@ -66,7 +75,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "held-request-is-passed",
-        breaks: "Q1: a request passes one of its slot that is held",
+        breaks: "Q1: a request overtakes an earlier one for its slot that has not been sent yet",
         suite: "sessions",
         check: "requests are sent in their order",
         file: "crates/frontends/resp/src/connection/pipeline/mod.rs",
@@ -76,7 +85,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "coordinator-is-no-barrier",
-        breaks: "Q2: requests for slots are under way beside one for the coordinator",
+        breaks: "Q2: a connection has requests in flight at a shard and at the coordinator at once",
         suite: "sessions",
         check: "requests are sent in their order",
         file: "crates/frontends/resp/src/connection/pipeline/footprint.rs",
@@ -86,7 +95,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "script-is-overtaken",
-        breaks: "Q3: a plain command is sent behind a script that may come back",
+        breaks: "Q3: a command is sent while an earlier script may still be redirected to the coordinator",
         suite: "sessions",
         check: "requests are sent in their order",
         file: "crates/frontends/resp/src/connection/pipeline/footprint.rs",
@@ -96,7 +105,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "steps-overtake-a-write",
-        breaks: "Q6: a gathered pipeline is sent while a write that has passed its first step is in flight",
+        breaks: "Q6: a gathered pipeline is sent while a write that overtook its first step is in flight",
         suite: "sessions",
         check: "requests are sent in their order",
         file: "crates/frontends/resp/src/connection/pipeline/gather.rs",
@@ -106,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "pipeline-fails-as-a-whole",
-        breaks: "Q6: the steps before one that needs a lost shard fail with it",
+        breaks: "Q6: a step that needs an unavailable shard also fails the steps before it",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/frontends/resp/src/connection/pipeline/gather.rs",
@@ -126,7 +135,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "step-after-one-that-has-left",
-        breaks: "Q6: the steps after one that leaves its shard run without it",
+        breaks: "Q6: a shard skips a step that needs another shard, and runs the later steps",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/scripts/execution.rs",
@@ -136,7 +145,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "mget-looks-once",
-        breaks: "Q4: MGET replies with what its first look has found",
+        breaks: "Q4: MGET replies without validating its read",
         suite: "sessions",
         check: "requests are sent in their order",
         file: "crates/frontends/resp/src/commands/data/validated_read.rs",
@@ -146,7 +155,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "mget-is-overtaken",
-        breaks: "Q4: a write is sent before an earlier MGET of its key has looked again",
+        breaks: "Q4: a write is sent before an earlier MGET of its key has validated its read",
         suite: "sessions",
         check: "requests are sent in their order",
         file: "crates/frontends/resp/src/connection/slots_to_validate.rs",
@@ -156,7 +165,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "pipelines",
         name: "repeated-step-runs-twice",
-        breaks: "Q6: a step under ONCE is not looked up among the earlier steps",
+        breaks: "Q6: a step under ONCE runs twice if its retry is in the same gathered pipeline",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/cross_shard/transaction.rs",
@@ -236,7 +245,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "write-passes-split",
-        breaks: "O8: a write stays in its shard although an earlier one of its queue has left with a split",
+        breaks: "O8: after a split, a write overtakes an earlier one of its queue that goes to the new shard",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",
@@ -246,7 +255,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "connections",
         name: "each-waits-for-lost-shard",
-        breaks: "O5: each held command waits for a leader in its turn",
+        breaks: "O5: the queued commands for a shard without a leader time out one after the other",
         suite: "batches",
         check: "a command ends in time",
         file: "crates/frontends/resp/src/connection/pipeline/mod.rs",

@@ -1,5 +1,14 @@
-//! Mutants (deliberate bugs) in the controller, which tracks the cluster's layout, and in its schedulers, which move
-//! replicas.
+//! Mutants of the *controller*, the Raft group that tracks the cluster's layout (like TiKV's PD), of its
+//! schedulers, which move replicas, and of rolling upgrades.
+//!
+//! A *store* is a node's identity, with a random *incarnation* for each formatted disk. A *config* assigns shards
+//! to *groups* of stores, and changes by Join and Leave, as in MIT 6.5840. The controller learns each shard's state
+//! from heartbeats, and gives out timestamps from a logged *window*. An upgrade ends with the *switch* of the
+//! cluster's version.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as P7 name rules in
+//! `docs/internals/rules.md`.
 
 use super::*;
 
@@ -7,7 +16,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "ids-begin-anew-at-a-start",
-        breaks: "a process starts with the ids that the cluster began with, and gives them again when it leads",
+        breaks: "a restarted controller resets its id counter, and gives out ids twice",
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/cluster/controller/src/state.rs",
@@ -17,7 +26,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "registered-under-the-id-of-another",
-        breaks: "P7: whoever comes under the id of a store that is known by another incarnation is taken in",
+        breaks: "P7: a store can register under the id of another that has a different incarnation",
         suite: "everything",
         check: "a store's id belongs to one incarnation",
         file: "crates/cluster/controller/src/stores.rs",
@@ -27,7 +36,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "second-bootstrap-accepted",
-        breaks: "PS-08: a cluster that has begun begins again",
+        breaks: "a cluster can be bootstrapped a second time",
         suite: "everything",
         check: "a cluster begins once",
         file: "crates/cluster/controller/src/state.rs",
@@ -37,7 +46,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "stale-heartbeat-accepted",
-        breaks: "HB-12: what a shard's leader said before a split, a membership change or an election replaces what was said after",
+        breaks: "a heartbeat from before a split, membership change or election overwrites a newer one",
         suite: "everything",
         check: "the shard map never goes back",
         file: "crates/cluster/controller/src/shard_map.rs",
@@ -47,7 +56,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "timestamps-of-an-earlier-term",
-        breaks: "B-10: the controller's leader gives timestamps out of the window of the leader before it",
+        breaks: "the controller's leader gives out timestamps from its predecessor's window",
         suite: "everything",
         check: "timestamps are given once and rise",
         file: "crates/cluster/controller/src/timestamps.rs",
@@ -57,7 +66,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "map-kept-over-an-election",
-        breaks: "the controller's leader takes what it heard when it led before for what it hears now",
+        breaks: "a re-elected controller leader trusts the heartbeats from its earlier term",
         suite: "everything",
         check: "the controller's leader knows only what it heard in its",
         file: "crates/cluster/controller/src/overview.rs",
@@ -67,7 +76,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "order-of-an-old-epoch-carried-out",
-        breaks: "a shard's leader carries out what was ordered of an earlier version of the shard",
+        breaks: "a shard's leader carries out a scheduler's order for an earlier epoch of the shard",
         suite: "placement",
         check: "assertion `left == right` failed: shard",
         file: "crates/cluster/store/src/control/orders.rs",
@@ -77,7 +86,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "scheduled-before-it-was-heard",
-        breaks: "the controller's new leader plans before it has heard of every slot",
+        breaks: "the controller's new leader schedules before it has a heartbeat for every slot",
         suite: "placement",
         check: "nothing is planned before every slot was heard",
         file: "crates/cluster/controller/src/overview.rs",
@@ -97,7 +106,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "more-at-a-time-than-allowed",
-        breaks: "B-08: more shards change, or more replicas come to a store, than the limits say",
+        breaks: "the scheduler exceeds its limits on concurrent changes and on new replicas per store",
         suite: "placement",
         check: "3 shards change at a time",
         file: "crates/cluster/controller/src/schedule/round.rs",
@@ -107,7 +116,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "split-not-recorded",
-        breaks: "a new shard is in no config, so in no group",
+        breaks: "the new shard of a split is not added to the config, so it has no group",
         suite: "splits",
         check: "the placement comes about once faults have ended",
         file: "crates/cluster/controller/src/placement.rs",
@@ -117,7 +126,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "store-in-two-groups",
-        breaks: "C-01: a group joins with stores of another",
+        breaks: "a group can join with a store that belongs to another group",
         suite: "placement",
         check: "in a config every slot has one shard, every shard one group, every store at most one",
         file: "crates/cluster/controller/src/placement.rs",
@@ -127,7 +136,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "join-shares-nothing-out",
-        breaks: "C-01: a group that joins gets no shards",
+        breaks: "a group that joins gets no shards",
         suite: "placement",
         check: "in a config every slot has one shard",
         file: "crates/cluster/controller/src/placement.rs",
@@ -137,7 +146,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "odd-shards-to-whoever-comes-first",
-        breaks: "C-01: a join or leave moves shards that could stay",
+        breaks: "a Join or Leave moves more shards than necessary",
         suite: "placement",
         check: "join and leave balance, with the fewest moves",
         file: "crates/cluster/controller/src/balance.rs",
@@ -147,7 +156,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "leave-keeps-the-owners",
-        breaks: "C-01: the shards of a group that left are still its own",
+        breaks: "the shards of a group that leaves stay assigned to it",
         suite: "placement",
         check: "in a config every slot has one shard, every shard one group, every store at most one",
         file: "crates/cluster/controller/src/placement.rs",
@@ -167,7 +176,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "config-not-written",
-        breaks: "a new config is in memory alone",
+        breaks: "a new config is kept in memory, but not stored",
         suite: "placement",
         check: "a store that was removed stays so",
         file: "crates/cluster/controller/src/state.rs",
@@ -187,7 +196,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "timestamps-begin-anew-at-a-start",
-        breaks: "B-10: a process starts without the window of timestamps",
+        breaks: "a restarted controller does not load the stored window of timestamps",
         suite: "placement",
         check: "equal positions have equal digests",
         file: "crates/cluster/controller/src/state.rs",
@@ -197,7 +206,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "an-id-for-each-question",
-        breaks: "P7: a machine that asks again is given another store's id",
+        breaks: "P7: a store that repeats its request for an id does not get the same id",
         suite: "placement",
         check: "a new store gets the next id, once",
         file: "crates/cluster/controller/src/stores.rs",
@@ -207,7 +216,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "controller",
         name: "removed-store-registers",
-        breaks: "P7: a store that was removed is taken in again",
+        breaks: "P7: a removed store can register again",
         suite: "placement",
         check: "the placement comes about once faults have ended",
         file: "crates/cluster/controller/src/stores.rs",
@@ -237,7 +246,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "misplaced-replica-stays",
-        breaks: "a replica outside of its shard's group is let alone",
+        breaks: "a replica on a store outside its shard's group is not moved",
         suite: "placement",
         check: "the placement comes about once faults have ended",
         file: "crates/cluster/controller/src/schedule/replicas.rs",
@@ -247,7 +256,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "replica-for-a-store-that-drains",
-        breaks: "a store that is to be emptied gets replicas",
+        breaks: "a draining store gets new replicas",
         suite: "placement",
         check: "the placement comes about once faults have ended",
         file: "crates/cluster/controller/src/schedule/replicas.rs",
@@ -257,7 +266,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "only-copy-moved-for-balance",
-        breaks: "the second store of a cluster that is to have more gets half of the shards as their only copy",
+        breaks: "the only replica of an under-replicated shard is moved for balance",
         suite: "placement",
         check: "the schedulers make no shard less safe",
         file: "crates/cluster/controller/src/schedule/movable.rs",
@@ -287,7 +296,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "versions",
         name: "new-message-to-an-old-release",
-        breaks: "during an upgrade a node is sent a message at which its release stops",
+        breaks: "during an upgrade, a node is sent a message that its older release cannot handle",
         suite: "everything",
         check: "a node gets only what its release knows",
         file: "crates/cluster/store/src/host/limits.rs",

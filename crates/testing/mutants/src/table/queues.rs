@@ -1,4 +1,13 @@
-//! Mutants (deliberate bugs) in Lua scripts, blocking commands and pub/sub.
+//! Mutants of Lua scripts, blocking commands and pub/sub.
+//!
+//! A leader runs scripts in *rounds*, on a view that includes its unapplied entries, and proposes their *effects*
+//! (changed rows). A blocked client has a *wait* at the leader. When it is woken, an element is *reserved* for it
+//! until its pop arrives as an ordinary write. Every replica keeps the newest pub/sub messages, so that a new
+//! leader can resend them. A *generation* is the unique number in the row keys of a large collection.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as X1 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -36,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "scripts",
         name: "round-behind-another-entry",
-        breaks: "X2: effects are proposed although an entry was appended under their round",
+        breaks: "X2: effects are proposed although another entry was appended while their round ran",
         suite: "scenes",
         check: "a script runs again behind a new entry",
         file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",
@@ -66,7 +75,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "scripts",
         name: "round-outlasts-a-deadline",
-        breaks: "a write is not answered in time while its round runs",
+        breaks: "a write does not time out while its round runs",
         suite: "scenes",
         check: "every request is answered by its deadline",
         file: "crates/cluster/redis-shard/src/scripts/queue.rs",
@@ -86,7 +95,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "scripts",
         name: "short-round-reverses-the-rest",
-        breaks: "the writes for which a round had no time come back in reverse",
+        breaks: "the writes for which a round had no time are requeued in reverse order",
         suite: "queues",
         check: "a connection's requests take effect in order",
         file: "crates/cluster/redis-shard/src/scripts/scheduling.rs",
@@ -96,7 +105,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "scripts",
         name: "repeat-runs-in-the-same-round",
-        breaks: "X4: a round does not record the answers of sessions",
+        breaks: "X4: a round records no answers in sessions, so a retry in the same round runs again",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/scripts/run_round.rs",
@@ -106,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "scripts",
         name: "cut-off-script-keeps-its-writes",
-        breaks: "X4: what a script has done before it is cut off stays",
+        breaks: "X4: an aborted script keeps its writes",
         suite: "queues",
         check: "a script that is cut off leaves nothing",
         file: "crates/models/redis/src/scripts/execution.rs",
@@ -126,7 +135,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "scripts",
         name: "generations-of-before-a-script",
-        breaks: "a replica goes on with its own count of generations after a script",
+        breaks: "a replica keeps a stale generation counter after it applies a script's effects",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/apply.rs",
@@ -136,7 +145,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "woken-without-a-promise",
-        breaks: "W1: an element for which a client was woken is there for the next one too",
+        breaks: "W1: an element is not reserved, so several clients are woken for it",
         suite: "scenes",
         check: "assertion `left == right` failed: a command blocks while there is nothing for it",
         file: "crates/cluster/redis-shard/src/blocking/dry_run.rs",
@@ -156,7 +165,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "pops-in-the-order-of-arrival",
-        breaks: "W1: of those who are woken together the fastest gets the first element",
+        breaks: "W1: clients that are woken together pop in the order of arrival, not of blocking",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/blocking/reservations.rs",
@@ -166,7 +175,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "held-pop-outlasts-its-deadline",
-        breaks: "a pop that waits for those before it is not answered in time",
+        breaks: "a pop that waits for earlier pops does not time out",
         suite: "scenes",
         check: "every request is answered by its deadline",
         file: "crates/cluster/redis-shard/src/sequencer.rs",
@@ -176,7 +185,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "promise-for-ever",
-        breaks: "W1: an element stays promised to a client that never takes it",
+        breaks: "W1: a reservation never expires, although its client never pops",
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/cluster/redis-shard/src/blocking/waits.rs",
@@ -186,7 +195,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "waits-stay-behind-a-split",
-        breaks: "W1: waits stay at the shard that has given their keys away",
+        breaks: "W1: waits stay at the old shard after a split has moved their keys",
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/cluster/store/src/store/apply.rs",
@@ -196,7 +205,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "wait-of-a-dead-store-stays",
-        breaks: "W1: the waits of a store that is gone hold up the line",
+        breaks: "W1: the waits of a dead node stay, and delay the clients after them",
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/cluster/store/src/store/peers.rs",
@@ -206,7 +215,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "swap-wakes-nobody",
-        breaks: "W1: SWAPDB is not taken for a change of keys",
+        breaks: "W1: SWAPDB wakes no blocked clients",
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/models/redis/src/waits.rs",
@@ -216,7 +225,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "stream-reader-ends-the-line",
-        breaks: "W1: one who finds nothing in a stream hides an entry from those behind it",
+        breaks: "W1: a blocked stream reader that finds nothing keeps later ones from being woken",
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/cluster/redis-shard/src/blocking/dry_run.rs",
@@ -226,7 +235,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "repeat-waits-beside-its-answer",
-        breaks: "W3: a repeat waits for an element although its command has taken one",
+        breaks: "W3: the retry of a blocking pop waits for an element, although the original has taken one",
         suite: "scenes",
         check: "a command ends in time",
         file: "crates/cluster/redis-shard/src/blocking/dry_run.rs",
@@ -236,7 +245,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "attempts-share-a-position",
-        breaks: "W3: an attempt that has found nothing answers for all later ones",
+        breaks: "W3: a session's stored answer to an empty pop is returned for all later attempts",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/blocking/client.rs",
@@ -246,7 +255,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "unblock-misses-a-write-in-flight",
-        breaks: "CLIENT UNBLOCK: a command whose write then finds nothing goes on waiting",
+        breaks: "CLIENT UNBLOCK is lost if the client's pop is in flight and then finds nothing",
         suite: "sessions",
         check: "an unblocked command ends",
         file: "crates/frontends/resp/src/commands/blocking/keys.rs",
@@ -256,7 +265,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "waits",
         name: "timeout-without-settling",
-        breaks: "W3: a repeat says that there was nothing while an earlier attempt may still pop",
+        breaks: "W3: a retry reports a timeout while an earlier attempt may still pop",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/blocking/client.rs",
@@ -266,7 +275,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "new-leader-sends-nothing-again",
-        breaks: "E2: what the last leader has not sent is lost",
+        breaks: "E2: a new leader does not resend messages, so those that the old one had not sent are lost",
         suite: "queues",
         check: "a leader sends every message that it keeps",
         file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
@@ -276,7 +285,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "connection-without-the-tail",
-        breaks: "E2: a store that connects is not sent what it has missed",
+        breaks: "E2: a node that connects is not sent the messages that it has missed",
         suite: "queues",
         check: "a leader sends every message that it keeps",
         file: "crates/cluster/redis-shard/src/worker/publishing.rs",
@@ -296,7 +305,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "last-message-delivered-again",
-        breaks: "E3: a store does not drop the newest message that it has had",
+        breaks: "E3: a node delivers its newest message again when that is resent",
         suite: "queues",
         check: "messages are delivered once and in order",
         file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
@@ -326,7 +335,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "key-events-forgotten-at-a-start",
-        breaks: "a store starts without the setting for events of keys",
+        breaks: "a restarted node forgets `notify-keyspace-events`",
         suite: "scenes",
         check: "a node delivers what the scene expects",
         file: "crates/cluster/redis-shard/src/pubsub/mod.rs",
@@ -336,7 +345,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "messages",
         name: "sweep-publishes-backwards",
-        breaks: "the events of a sweep do not come in the order of the deadlines",
+        breaks: "the events for expired keys are not published in the order of their expiry times",
         suite: "scenes",
         check: "a node delivers what the scene expects",
         file: "crates/models/redis/src/gc/expiry.rs",

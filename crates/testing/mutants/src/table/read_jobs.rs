@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in reads and searches that run as jobs on a thread pool (section J of
-//! `docs/internals/rules.md`).
+//! Mutants of reads that run as *jobs* on a thread pool, because they are long or need the disk.
+//!
+//! A job reads a snapshot that is taken when the read is due, and a connection's reads are still answered in order.
+//! Two internal reads can be jobs too: the *dry run* that decides which blocked clients to wake, and the *search*
+//! for expired keys and deleted collections.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as J2 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -37,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "read-keeps-an-older-view",
-        breaks: "J3: a read shows an older state than the one before it, which was made again",
+        breaks: "J3: a read shows an older state than the preceding read, which had to be repeated",
         suite: "holds",
         check: "reads behind one that meets",
         file: "crates/cluster/store/src/store/read_queue.rs",
@@ -57,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "refusal-leaves-no-time-to-arrive",
-        breaks: "O3: a request that is not in the log waits until its deadline",
+        breaks: "O3: an unproposed request times out so late that its refusal arrives after its deadline",
         suite: "holds",
         check: "every wait ends with one answer",
         file: "crates/cluster/store/src/pending/waiting.rs",
@@ -67,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "proposed-write-interrupted-as-not-applied",
-        breaks: "O1: a write in the log gets the outcome of one that is not",
+        breaks: "O1: an interrupted write that is in the log is reported as not applied",
         suite: "holds",
         check: "every wait ends with one answer",
         file: "crates/cluster/store/src/pending/waiting.rs",
@@ -77,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "watch-begins-behind-its-job",
-        breaks: "V2: a write during the job of a WATCH does not count",
+        breaks: "V2: a write during the job of a WATCH does not break that watch",
         suite: "holds",
         check: "a watch begins with the view",
         file: "crates/cluster/redis-shard/src/reads/leader.rs",
@@ -87,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "wait-overtakes-a-trial",
-        breaks: "W1: a client is promised what a job is finding for an earlier one",
+        breaks: "W1: a blocked client is woken for an element while a dry run for an earlier one is running",
         suite: "holds",
         check: "nobody overtakes a wait",
         file: "crates/cluster/redis-shard/src/blocking/waking.rs",
@@ -97,7 +103,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "trial-wakes-one-who-has-left",
-        breaks: "W1: what a job has found for a client that has left is offered to nobody",
+        breaks: "W1: an element that a dry run found for a departed client is offered to no other client",
         suite: "holds",
         check: "nobody overtakes a wait",
         file: "crates/cluster/redis-shard/src/blocking/waking.rs",
@@ -107,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "search-hides-a-new-mark",
-        breaks: "J4: a collection that is deleted during a search is never swept",
+        breaks: "J4: a collection that is deleted during a search is never garbage collected",
         suite: "holds",
         check: "a collection that is deleted",
         file: "crates/cluster/redis-shard/src/expiry/sweeps.rs",
@@ -117,7 +123,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "search-hides-a-new-deadline",
-        breaks: "J4: a key that gets its deadline during a search is never swept",
+        breaks: "J4: a key that gets its TTL during a search is never garbage collected",
         suite: "holds",
         check: "a deadline that is written during",
         file: "crates/cluster/redis-shard/src/expiry/sweeps.rs",
@@ -127,7 +133,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "job-ignores-its-flag",
-        breaks: "J6, J7: a job that is told to stop reads on",
+        breaks: "J6, J7: a job that is told to stop keeps reading",
         suite: "holds",
         check: "a long read preempts",
         file: "crates/models/common/src/budget.rs",
@@ -147,7 +153,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "reads",
         name: "attempt-outlives-its-forward",
-        breaks: "J6: a former leader goes on with a read that its node has sent elsewhere",
+        breaks: "J6: a former leader keeps running a read that the client's node has resent elsewhere",
         suite: "holds",
         check: "a read ends when its node has given up",
         file: "crates/cluster/store/src/store/peers.rs",

@@ -1,4 +1,11 @@
-//! Mutants (deliberate bugs) in the recovery of shards that have lost their majority for ever.
+//! Mutants of the forced recovery of shards that have lost their majority for ever (`docs/adr/0006-recovery.md`).
+//!
+//! An operator declares stores (nodes) lost. The controller then offers a plan: for each shard, the *survivor* with
+//! the most up-to-date log that has all known commits becomes the only member, and the plan says which entries may
+//! be uncommitted.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as C8 name rules in `docs/internals/rules.md`.
 
 use super::*;
 
@@ -6,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "survivor-by-its-commit-index",
-        breaks: "ADR 0006: the survivor that knows most to be committed goes on, though another one's log holds more",
+        breaks: "ADR 0006: the survivor is chosen by its commit index, although another's log is more recent",
         suite: "recovery",
         check: "assertion `left == right` failed: shard",
         file: "crates/cluster/controller/src/recovery.rs",
@@ -16,7 +23,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "unsure-entries-said-to-be-certain",
-        breaks: "ADR 0006: what is only in the log that goes on is said to be committed",
+        breaks: "ADR 0006: the plan reports the survivor's whole log as committed",
         suite: "recovery",
         check: "assertion `left == right` failed: what is certain",
         file: "crates/cluster/controller/src/recovery.rs",
@@ -36,7 +43,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "recovered-before-all-have-told",
-        breaks: "ADR 0006: a store is heard, but has just started and not told yet what survives there",
+        breaks: "ADR 0006: a plan is made before a store that has just started has reported its replicas",
         suite: "recovery",
         check: "it has something",
         file: "crates/cluster/controller/src/recovery.rs",
@@ -46,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "recovered-though-a-majority-lives",
-        breaks: "ADR 0006: a shard that has no leader is recovered although those who live could elect one",
+        breaks: "ADR 0006: a leaderless shard is recovered although its live members could elect a leader",
         suite: "recovery",
         check: "assertion `left == right` failed: shard",
         file: "crates/cluster/controller/src/recovery.rs",
@@ -56,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "second-survivor-chosen",
-        breaks: "ADR 0006: another survivor is offered while the one that was chosen first may have gone on",
+        breaks: "ADR 0006: a second survivor is offered although the first may already lead the shard",
         suite: "recovery",
         check: "assertion `left == right` failed: shard",
         file: "crates/cluster/controller/src/recovery.rs",
@@ -66,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "lost-store-stays-in-service",
-        breaks: "P7: a store that was given up for lost is taken in when it comes back",
+        breaks: "P7: a store that was declared lost is accepted when it comes back",
         suite: "recovery",
         check: "it stays away",
         file: "crates/cluster/controller/src/recovery.rs",
@@ -76,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "recovery-forgets-replica-ids",
-        breaks: "M3: a shard that goes on alone gives the ids of lost replicas again",
+        breaks: "M3: a recovered shard reuses the ids of lost replicas",
         suite: "recovery",
         check: "a replica id stands for one replica",
         file: "crates/cluster/store/src/records/forced.rs",
@@ -86,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "recovered-in-a-term-of-before",
-        breaks: "Raft 5.2: who goes on alone campaigns in a term in which somebody who is lost may have led",
+        breaks: "Raft 5.2: the survivor campaigns in a term in which a lost replica may have led",
         suite: "recovery",
         check: "election safety",
         file: "crates/cluster/store/src/records/forced.rs",
@@ -96,7 +103,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "removed-members-taken-for-alive",
-        breaks: "ADR 0006: a survivor that lags behind the membership counts members that have erased themselves, and is not offered",
+        breaks: "ADR 0006: a stale membership's removed members count as alive, so no survivor is offered",
         suite: "recovery",
         check: "shard 1 has lost its majority",
         file: "crates/cluster/controller/src/recovery.rs",
@@ -106,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "recovery",
         name: "alone-before-it-is-durable",
-        breaks: "P4: who goes on alone takes part before its new membership is durable",
+        breaks: "P4: the survivor acts as the only member before that membership is durable",
         suite: "recovery",
         check: "shard 1 is led again",
         file: "crates/cluster/store/src/repair/recovery.rs",

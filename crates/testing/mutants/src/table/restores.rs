@@ -1,5 +1,12 @@
-//! Mutants (deliberate bugs) in how a point-in-time restore chooses a consistent cut through the shards' logs
-//! (section Y of `docs/internals/rules.md`).
+//! Mutants of how a point-in-time restore chooses a consistent *cut*: the position at which each shard's archived
+//! log ends.
+//!
+//! The archiver reads all shards in timed *rounds*. Those place most entries before or after the requested time;
+//! the leaders' *stamps* (timestamps) decide only in between. The cut must not divide a cross-shard *batch*
+//! (Prepare in each shard, then Finish), nor a Percolator transaction (prewrites, then commits).
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as Y2 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -79,7 +86,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "restores",
         name: "pause-trusts-the-leaders",
-        breaks: "Y9: a wrong clock places the cut while the archiver was down",
+        breaks: "Y9: a restore to a time when the archiver was down trusts stamps that contradict its rounds",
         suite: "restores",
         check: "a restore is right or refused",
         file: "crates/archive/src/replay/pause.rs",
@@ -89,7 +96,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "restores",
         name: "pause-trusts-the-rounds",
-        breaks: "Y9: rounds whose times are ahead give a restore old data",
+        breaks: "Y9: a restore returns old data because the archiver's clock was ahead",
         suite: "restores",
         check: "a restore is right or refused",
         file: "crates/archive/src/replay/pause.rs",
@@ -99,7 +106,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "restores",
         name: "restore-guesses-the-users",
-        breaks: "Y10: a restore has the users of another time",
+        breaks: "Y10: ACL users are restored although they changed around the requested time",
         suite: "restores",
         check: "a restore is right or refused",
         file: "crates/archive/src/replay/replayer.rs",

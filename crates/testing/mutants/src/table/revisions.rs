@@ -1,5 +1,10 @@
-//! Mutants (deliberate bugs) in commands whose results have changed with a cluster version. Each behavior is a
-//! *revision*, and old log entries must keep theirs.
+//! Mutants of commands whose results have changed with a cluster version.
+//!
+//! Each behavior is a *revision*. A log entry names the one that it needs, so that replicas of different releases
+//! apply it alike.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`.
 
 use super::Mutant;
 
@@ -27,7 +32,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "versions",
         name: "old-paths-get-new-conditions",
-        breaks: "a replica selects other values for an entry of an earlier release than its peers",
+        breaks: "a replica evaluates an old entry's JSONPath as Redis 8.8 would, and differs from its peers",
         suite: "revisions",
         check: "each cluster version has its own results",
         file: "crates/models/redis/src/json/select.rs",
@@ -37,7 +42,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "versions",
         name: "condition-tests-a-scalar",
-        breaks: "JSON.DEL with a condition deletes more than Redis does",
+        breaks: "a JSONPath filter also matches scalars, so JSON.DEL deletes more than in Redis 8.8",
         suite: "revisions",
         check: "each cluster version has its own results",
         file: "crates/models/redis/src/json/select.rs",

@@ -1,5 +1,12 @@
-//! Mutants (deliberate bugs) in scheduling by load, size, space and distance (H5, H6, M5, M6 and M10 in
-//! `docs/internals/rules.md`).
+//! Mutants of the controller's schedulers, which move, split and merge shards by load, size, disk space and
+//! distance.
+//!
+//! A *border* is the boundary between two adjacent shards: a split adds one, and a merge removes one. A load counts
+//! only after it has lasted for a *window*, and a change that recurs is followed by growing pauses, so the
+//! schedulers come to rest. A *worker* is one of a store's (node's) threads.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as H5 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -67,7 +74,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "merge-across-a-manual-border",
-        breaks: "M5: a border that was made by hand is merged away",
+        breaks: "M5: the scheduler merges across a border that an operator has made",
         suite: "usage",
         check: "only small, quiet neighbors merge",
         file: "crates/cluster/controller/src/schedule/merges.rs",
@@ -87,7 +94,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "merge-below-the-workers",
-        breaks: "M5: shards of slots are merged until workers have none to lead",
+        breaks: "M5: shards are merged until some workers have no shard to lead",
         suite: "usage",
         check: "each worker can lead two shards",
         file: "crates/cluster/controller/src/schedule/merges.rs",
@@ -117,7 +124,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "one-split-recorded-per-batch",
-        breaks: "the config falls behind rising keys, so emptied regions pile up",
+        breaks: "the controller records splits too slowly for ascending keys, so emptied shards pile up",
         suite: "controller",
         check: "a batch records all splits",
         file: "crates/cluster/controller/src/placement.rs",
@@ -147,7 +154,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "counts-undo-load",
-        breaks: "M6: the balance of counts moves a leader back to a busy store",
+        breaks: "M6: balancing the number of leaders moves a leader back to a busy store",
         suite: "usage",
         check: "the schedulers come to rest",
         file: "crates/cluster/controller/src/schedule/usage.rs",
@@ -157,7 +164,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "no-pause-for-distance",
-        breaks: "M6: a leader flees for ever from a delay that its own load causes",
+        breaks: "M6: a leader is moved again and again because of a latency that its own load causes",
         suite: "usage",
         check: "the schedulers come to rest",
         file: "crates/cluster/controller/src/schedule/far_leaders.rs",
@@ -187,7 +194,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "noise-reaches-the-schedulers",
-        breaks: "M6: noise takes stores across thresholds long after the load has settled",
+        breaks: "M6: noise in a steady load keeps causing moves",
         suite: "usage",
         check: "the schedulers come to rest",
         file: "crates/cluster/controller/src/schedule/averages.rs",
@@ -197,7 +204,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "steady-figures-are-held-for-ever",
-        breaks: "a load that moves to other shards after a rest is not spread again",
+        breaks: "a load that was steady and then shifts to other shards is not rebalanced",
         suite: "usage",
         check: "the load is spread",
         file: "crates/cluster/controller/src/schedule/averages.rs",
@@ -217,7 +224,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "cluster-clients-attract-leaders",
-        breaks: "M10: leaders move to clients that would follow them anywhere",
+        breaks: "M10: leaders move towards cluster-mode clients, which connect to the leader anyway",
         suite: "usage",
         check: "only clients that stay at one store attract leaders",
         file: "crates/cluster/controller/src/schedule/follow_clients.rs",
@@ -237,7 +244,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "split-without-idle-cores",
-        breaks: "M10: borders return on a machine that has no core to spare",
+        breaks: "M10: merged shards are split again on a machine that has no core to spare",
         suite: "usage",
         check: "the schedulers come to rest",
         file: "crates/cluster/controller/src/schedule/capacity.rs",
@@ -247,7 +254,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "burst-removes-borders",
-        breaks: "M10: a few seconds of crossing commands merge all shards",
+        breaks: "M10: a few seconds of cross-shard commands merge all shards",
         suite: "usage",
         check: "borders stay",
         file: "crates/cluster/controller/src/schedule/borders.rs",
@@ -267,7 +274,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "merges-stall",
-        breaks: "M10: some borders stay for good if the load changes during the merges",
+        breaks: "M10: a series of merges is never finished if the load changes meanwhile",
         suite: "usage",
         check: "merges come to an end",
         file: "crates/cluster/controller/src/schedule/borders.rs",
@@ -287,7 +294,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "idle-first-shards-merge",
-        breaks: "M10: an idle cluster loses its first shards",
+        breaks: "M10: the initial shards of an idle cluster are merged",
         suite: "usage",
         check: "borders stay",
         file: "crates/cluster/controller/src/schedule/merges.rs",

@@ -1,5 +1,13 @@
-//! Mutants of scripts that see uncommitted entries, of read-only scripts, and of cached code (rules X in
-//! docs/internals/rules.md).
+//! Mutants of Lua scripts that see uncommitted entries, of read-only scripts, and of cached function libraries.
+//!
+//! A leader runs scripts in *rounds*, on the applied state plus an *overlay* of what its unapplied entries will
+//! write. So even a script that writes nothing is answered through a log entry. Nodes cache libraries under a
+//! *lease*, and a change of a library waits until all leases have expired. LockSlots takes the locks of a
+//! cross-shard transaction.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as X1 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -61,7 +69,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "round-judges-a-watch-early",
-        breaks: "V2: a round takes an EXEC while a write of its watched key is not applied",
+        breaks: "V2: a round runs an EXEC while an earlier write of its watched key is not applied",
         original: "&& `self.can_check_watches(shard, &queued.op)`",
         replacement: "true",
         ..BASE
@@ -85,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "cached-code-never-expires",
-        breaks: "X5: a node that cannot renew its cached code goes on using it",
+        breaks: "X5: a node keeps using a cached library after its lease has expired",
         file: "crates/cluster/redis-shard/src/scripts/code_cache.rs",
         original: "(`now_us < cached.valid_until_us`).then_some",
         replacement: "true",

@@ -1,4 +1,11 @@
-//! Mutants (deliberate bugs) in search indexes.
+//! Mutants of search indexes (FT.CREATE and FT.SEARCH).
+//!
+//! Each shard indexes its own keys (*documents*), atomically with the write. A *posting* is a row that says that a
+//! document has a word, tag or number. The *catalog* lists the indexes, and log entries *fill* a new one in steps.
+//! Document totals are kept for each *group* of slots.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as IX1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -50,7 +57,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "search",
         name: "merge-keeps-the-place-of-a-fill",
-        breaks: "IX2: a merged shard fills on from where one of its parts was",
+        breaks: "IX2: a merged shard resumes a fill at one part's position, instead of restarting it",
         suite: "search",
         check: "seed",
         file: "crates/models/search/src/catalog.rs",
@@ -90,7 +97,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "search",
         name: "stale-blocks-are-used",
-        breaks: "IX4: cached postings and codes are used although their documents have changed",
+        breaks: "IX4: cached postings and vector codes are used although their documents have changed",
         suite: "search",
         check: "assertion",
         file: "crates/models/search/src/cache.rs",
@@ -100,7 +107,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "search",
         name: "any-user-searches",
-        breaks: "IX5: a query is answered whatever keys its user may read",
+        breaks: "IX5: a user may query an index without permission to read its keys",
         suite: "search",
         check: "seed",
         file: "crates/models/search/src/serve.rs",
@@ -110,7 +117,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "search",
         name: "any-user-drops-an-index",
-        breaks: "IX5: an index is changed whatever keys its user may read",
+        breaks: "IX5: a user may change an index without permission to read its keys",
         suite: "search",
         check: "seed",
         file: "crates/models/search/src/define.rs",
@@ -130,7 +137,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "search",
         name: "search-reads-no-moment",
-        breaks: "IX6: each shard answers a search from its present state",
+        breaks: "IX6: each shard answers from its current state, so a search sees no single point in time",
         suite: "transactions",
         check: SERIALIZABLE,
         file: "crates/frontends/resp/src/commands/search.rs",

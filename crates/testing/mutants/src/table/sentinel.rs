@@ -1,4 +1,12 @@
-//! Mutants of the election of the master that Sentinel ports name.
+//! Mutants of the election of the master that the nodes' Redis Sentinel ports name
+//! (`docs/adr/0036-sentinel-master.md`).
+//!
+//! Sentinels gossip, and adopt the highest *claim* (epoch and master). One makes a new claim only if it hears a
+//! majority, and none of those hears the master. They also *probe* each other's client addresses, and replace a
+//! master that a majority cannot reach.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`.
 
 use super::Mutant;
 
@@ -28,7 +36,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sentinel",
         name: "cut-off-master-names-itself",
-        breaks: "ADR 36: a Sentinel that hears a minority goes on naming the old master",
+        breaks: "ADR 36: a Sentinel that hears only a minority keeps naming the old master",
         suite: "sentinel",
         check: "all Sentinels name the same master",
         file: ELECTION,

@@ -1,4 +1,13 @@
-//! Mutants (deliberate bugs) in shards that change their members or their range.
+//! Mutants of membership changes and splits of shards, each of which is a Raft group.
+//!
+//! New replicas catch up as learners, the shard enters a joint configuration, a leader that is being removed
+//! transfers its leadership, and the shard leaves the joint configuration. A removed replica leaves a *tombstone*.
+//! A split copies the exactly-once *sessions* to the new shard. "Raft 6" and "thesis 4.1" are sections of the Raft
+//! paper and of Ongaro's thesis.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as M1 name rules in
+//! `docs/internals/rules.md`.
 
 use super::*;
 
@@ -6,7 +15,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "membership",
         name: "joint-commit-by-the-incoming-half",
-        breaks: "Raft 6: the incoming half alone commits",
+        breaks: "Raft 6: in a joint configuration, a majority of the new voters alone commits",
         suite: "core",
         check: "assertion",
         file: "crates/raft/src/quorum.rs",
@@ -16,7 +25,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "membership",
         name: "joint-vote-by-the-incoming-half",
-        breaks: "Raft 6: the incoming half alone elects",
+        breaks: "Raft 6: in a joint configuration, a majority of the new voters alone elects a leader",
         suite: "core",
         check: "assertion",
         file: "crates/raft/src/quorum.rs",
@@ -68,7 +77,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "membership",
         name: "leader-leaves-before-handing-over",
-        breaks: "M1: a leader that is to go leaves the joint configuration itself, and the shard is without one",
+        breaks: "M1: a leader completes its own removal without a transfer, and leaves the shard leaderless",
         suite: "moves",
         check: "who leaves a joint configuration stays",
         file: "crates/cluster/store/src/replica/steps.rs",
@@ -78,7 +87,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "membership",
         name: "promoted-before-caught-up",
-        breaks: "M1: a learner becomes a voter before it has anything",
+        breaks: "M1: a learner becomes a voter before it has caught up",
         suite: "moves",
         check: "who becomes a voter has the state",
         file: "crates/cluster/store/src/replica/steps.rs",
@@ -98,7 +107,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "membership",
         name: "tombstone-forgotten",
-        breaks: "M4: nothing is left of a removed replica, and a late message brings it back",
+        breaks: "M4: a removed replica leaves no tombstone, so a late message recreates it",
         suite: "moves",
         check: "what was erased never comes back",
         file: "crates/cluster/store/src/membership/lifecycle.rs",
@@ -118,7 +127,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "membership",
         name: "membership-not-in-the-batch",
-        breaks: "P4: the new membership is not in the batch of the entry that changes it",
+        breaks: "P4: a new membership is not stored atomically with the entry that changes it",
         suite: "moves",
         check: "every shard accepts a write once faults have ended",
         file: "crates/cluster/store/src/replica/apply.rs",
@@ -128,7 +137,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "membership",
         name: "committed-change-not-recorded",
-        breaks: "M1: after a power loss the new members do not know that the old ones are not needed any more",
+        breaks: "M1: the commit of a membership change is not persisted, and is forgotten at a power loss",
         suite: "moves",
         check: "every shard accepts a write once faults have ended",
         file: "crates/replication/member/src/member.rs",
@@ -138,7 +147,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "split",
         name: "session-table-lost-at-a-split",
-        breaks: "S2: the new shard knows nothing of the sessions that wrote to its keys",
+        breaks: "S2: a split does not copy the sessions to the new shard",
         suite: "splits",
         check: "every outcome is what it says",
         file: "crates/models/common/src/sessions/splits.rs",
@@ -148,7 +157,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "split",
         name: "forgotten-sessions-forgotten-at-a-split",
-        breaks: "S3: the new shard does not know how far sessions were forgotten",
+        breaks: "S3: the new shard of a split does not know which sessions have expired",
         suite: "splits",
         check: "every outcome is what it says",
         file: "crates/models/common/src/sessions/splits.rs",
@@ -168,7 +177,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "split",
         name: "write-behind-a-split-runs-in-the-old-shard",
-        breaks: "a write that was proposed before its leader had applied the split runs behind it",
+        breaks: "a write that follows a split in the log runs in the old shard, although its key has moved",
         suite: "splits",
         check: "clients see a linearizable history",
         file: "crates/cluster/store/src/replica/execute.rs",
@@ -178,7 +187,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "split",
         name: "split-child-takes-part-before-it-is-durable",
-        breaks: "P4: a new shard's replica votes before the engine has made its birth durable",
+        breaks: "P4: a replica of a split's new shard votes before its initial state is durable",
         suite: "splits",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/store/src/membership/split.rs",
@@ -187,7 +196,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "expired-key-left-by-a-write-that-met-it",
-        breaks: "T2: a write answers that an expired key is gone and leaves it, for a leader whose clock is behind to show it",
+        breaks: "T2: a write treats a key as expired but keeps it, so a leader with a slower clock shows it",
         suite: "everything",
         check: "clients see a linearizable history",
         file: "crates/models/redis/src/keys/mod.rs",
@@ -197,7 +206,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "time",
         name: "followers-ignore-an-entrys-wall-clock",
-        breaks: "T1: some replicas apply an entry by the shard's time, and others by the entry's wall clock",
+        breaks: "T1: some replicas ignore the leader's wall clock in an entry, and expire keys differently",
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/cluster/redis-shard/src/shard.rs",

@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in measuring shards' sizes and loads, and in the pace of snapshots. Codes such
-//! as M7 name rules in `docs/internals/rules.md`.
+//! Mutants of measuring shards' sizes, of choosing split points, and of the rate of Raft snapshots.
+//!
+//! A split by load needs two similar samples of requests that agree on the split point (*border*). The rate of
+//! snapshots rises while it is the bottleneck, and is halved when it delays other traffic. An idle shard
+//! *hibernates*: it gets no ticks.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as M7 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -27,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sizes and loads",
         name: "rising-keys-are-halved",
-        breaks: "M7: rising keys leave half-empty regions behind",
+        breaks: "M7: a shard with ascending keys is split in the middle, which leaves half-empty shards",
         suite: "sizes",
         check: "rising keys leave full regions",
         file: "crates/cluster/store/src/replica/size.rs",
@@ -47,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sizes and loads",
         name: "border-may-move",
-        breaks: "M8: a queue is split between its ends again and again",
+        breaks: "M8: a shard whose load moves through its keys, like a queue's, is split again and again",
         suite: "sizes",
         check: "a border divides the next requests too",
         file: "crates/cluster/store/src/replica/load_sample.rs",
@@ -67,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sizes and loads",
         name: "pace-never-rises",
-        breaks: "M9: snapshots leave a free link unused",
+        breaks: "M9: the rate of snapshots never rises, although the link is free",
         suite: "sizes",
         check: "snapshots use a fast link",
         file: "crates/cluster/store/src/snapshots/pace.rs",

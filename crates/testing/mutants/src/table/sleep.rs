@@ -1,5 +1,11 @@
-//! Mutants (deliberate bugs) in hibernation, by which idle shards stop their Raft heartbeats (section Z of
-//! `docs/internals/rules.md`).
+//! Mutants of hibernation (*sleep*), by which idle shards stop their Raft heartbeats.
+//!
+//! One numbered *coalesced heartbeat* per worker (thread) stands in for those of all its sleeping shards. A replica
+//! wakes when it has work, when a key or session is due to expire, or when coalesced heartbeats stop, skip a number
+//! or say that a peer is awake.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as Z1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -47,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sleep",
         name: "sleep-through-silence",
-        breaks: "Z2: only a broken connection wakes",
+        breaks: "Z2: a replica stays asleep when coalesced heartbeats stop, unless the connection breaks",
         suite: "scenes",
         check: "sleeping followers campaign in time",
         file: "crates/cluster/store/src/store/hibernation.rs",
@@ -57,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sleep",
         name: "silence-counts-from-waking",
-        breaks: "Z2: the election timeout begins only when a replica wakes",
+        breaks: "Z2: a follower's election timeout starts when it wakes, not at the last heartbeat",
         suite: "scenes",
         check: "sleeping followers campaign in time",
         file: "crates/cluster/store/src/store/hibernation.rs",
@@ -77,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sleep",
         name: "waking-is-not-told",
-        breaks: "Z3: a follower sleeps on while its leader is awake",
+        breaks: "Z3: a replica that wakes does not tell its peers, which stay asleep",
         suite: "scenes",
         check: "assertion `left == right` failed: nobody sleeps",
         file: "crates/cluster/store/src/store/hibernation.rs",
@@ -87,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sleep",
         name: "sleep-through-a-deadline",
-        breaks: "Z4: no key or field of database 0 wakes its shard",
+        breaks: "Z4: a shard does not wake when a key or hash field of database 0 expires",
         suite: "scenes",
         check: "a deadline wakes",
         file: "crates/cluster/redis-shard/src/expiry/idle.rs",
@@ -97,7 +103,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sleep",
         name: "sleep-through-a-databases-deadline",
-        breaks: "Z4: no key or field of the other databases wakes its shard",
+        breaks: "Z4: a shard does not wake when a key or hash field of another database expires",
         suite: "scenes",
         check: "a deadline wakes",
         file: "crates/cluster/redis-shard/src/expiry/idle.rs",
@@ -107,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "sleep",
         name: "sleep-through-a-sessions-end",
-        breaks: "Z4: no session wakes its shard",
+        breaks: "Z4: a shard does not wake when a session expires",
         suite: "scenes",
         check: "a deadline wakes",
         file: "crates/cluster/store/src/replica/idle.rs",

@@ -1,5 +1,10 @@
-//! Mutants (deliberate bugs) in long strings that are stored in chunks, and in converting large keys from
-//! their old encodings.
+//! Mutants of long strings, which are stored in *chunks*, and of converting large keys from their old encodings.
+//!
+//! The leader *walks* over all keys, in one or more *passes*, and converts them through the log. A conversion
+//! changes no value, so it must not break a WATCH.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as V1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -7,7 +12,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "shorter-string-keeps-chunks",
-        breaks: "a SET leaves the chunks behind the end of the new value",
+        breaks: "a SET of a shorter value leaves the old chunks beyond its end",
         suite: "scenes",
         check: "every chunk lies within its string",
         file: "crates/models/redis/src/keys/strings.rs",
@@ -17,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "deleted-string-leaves-chunks",
-        breaks: "the chunks of a long string are neither removed nor marked",
+        breaks: "the chunks of a deleted string are neither removed nor marked as garbage",
         suite: "scenes",
         check: "every row has an owner",
         file: "crates/models/redis/src/keys/strings.rs",
@@ -37,7 +42,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "walk-trusts-one-step",
-        breaks: "the walk passes a key that it has not seen converted",
+        breaks: "the walk moves past a key before its conversion is complete",
         suite: "scenes",
         check: "a converted shard has no old forms",
         file: "crates/models/redis/src/encodings/scan.rs",
@@ -57,7 +62,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "renamed-key-escapes-the-walk",
-        breaks: "an old key that moves behind the walk asks for no further pass",
+        breaks: "an unconverted key that is renamed into the walked range causes no further pass",
         suite: "scenes",
         check: "a converted shard has no old forms",
         file: "crates/models/redis/src/encodings/mod.rs",
@@ -67,7 +72,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "conversion-breaks-a-watch",
-        breaks: "V1: a conversion counts as a write",
+        breaks: "V1: a conversion breaks a WATCH of its key",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/watches/mod.rs",
@@ -77,7 +82,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "write-hides-behind-a-conversion",
-        breaks: "V1: a write of a converted key counts as a conversion",
+        breaks: "V1: a later write of a converted key is taken for a conversion, and breaks no WATCH",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/watches/mod.rs",
@@ -87,7 +92,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "conversion-hides-an-earlier-write",
-        breaks: "V1: a write before a conversion in the same batch does not count",
+        breaks: "V1: a write before a conversion in the same apply batch breaks no WATCH",
         suite: "holds",
         check: "a write just before a conversion breaks a watch",
         file: "crates/models/redis/src/watches/mod.rs",
@@ -97,7 +102,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "conversion-hides-a-later-write",
-        breaks: "V1: a write behind a conversion in the same batch does not count",
+        breaks: "V1: a write after a conversion in the same apply batch breaks no WATCH",
         suite: "holds",
         check: "a write just behind a conversion breaks a watch",
         file: "crates/cluster/redis-shard/src/apply.rs",

@@ -1,4 +1,10 @@
-//! Mutants (deliberate bugs) in the trees that index large collections and count their elements.
+//! Mutants of the counted B+trees that order large collections and give each element its rank.
+//!
+//! Each *page* is a row of the storage engine, and holds *cells*. The *tail* of a long key is stored outside the
+//! page. A script's log entry carries *patches* (deltas) instead of whole pages.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`.
 
 use super::Mutant;
 
@@ -16,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "tail-of-a-border-stays",
-        breaks: "two leaves merge, and the tail of the key between them is never removed",
+        breaks: "when two leaves merge, the tail of their separator key is never removed",
         suite: "scenes",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/collections/tree/edit.rs",
@@ -46,7 +52,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "patch-keeps-a-removed-cell",
-        breaks: "a patch joins two kept parts of a page over the cell that a script has removed between them",
+        breaks: "a patch keeps a cell that a script has removed from between two unchanged ones",
         suite: "scenes",
         check: "a process stops only for what its disks do",
         file: "crates/models/redis/src/collections/tree/patch.rs",

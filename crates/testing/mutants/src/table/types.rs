@@ -1,4 +1,12 @@
-//! Mutants (deliberate bugs) in Redis's collections, transactions and databases.
+//! Mutants of Redis's collections, transactions and databases.
+//!
+//! A large collection has a row for each element, under a unique number, its *generation*; so has each of the
+//! databases 1 to 15. Deleting one only writes a garbage *marker*, and *sweeps* (log entries for garbage
+//! collection) remove the rows later.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`; empty backquotes insert
+//! it. `suite` must then fail, usually with a message that begins with `check`. Codes such as G2 name rules in
+//! `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -6,7 +14,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "changes-kept-after-an-error",
-        breaks: "a command that fails keeps what it has changed until then",
+        breaks: "a command that fails keeps its partial changes",
         suite: "everything",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/commands/dispatch.rs",
@@ -16,7 +24,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "reply-kept-after-an-error",
-        breaks: "a command that fails keeps what it has replied until then",
+        breaks: "a command that fails keeps its partial reply",
         suite: "everything",
         check: "commands answer as the model of Redis does",
         file: "crates/models/redis/src/commands/dispatch.rs",
@@ -46,7 +54,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "watch-lost-by-a-split",
-        breaks: "a transaction that is sent on to the new shard of a split forgets what it watched",
+        breaks: "a transaction that is redirected to the new shard of a split loses its watches",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/requests/attempts.rs",
@@ -56,7 +64,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "generation-reused-after-a-split",
-        breaks: "the new shard of a split counts generations from the start",
+        breaks: "the new shard of a split restarts the generation counter, and reuses generations",
         suite: "everything",
         check: "a generation has one use",
         file: "crates/cluster/redis-shard/src/rows.rs",
@@ -66,7 +74,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "generations-of-before-a-snapshot",
-        breaks: "a replica goes on with its own count of generations after a snapshot",
+        breaks: "a replica keeps a stale generation counter after it installs a snapshot",
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/cluster/redis-shard/src/replica.rs",
@@ -76,7 +84,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "sweep-eats-live-elements",
-        breaks: "the sweep of a deleted collection goes on into the next generation",
+        breaks: "the sweep of a deleted collection also deletes the rows of the next generation",
         suite: "everything",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/gc/elements.rs",
@@ -86,7 +94,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "sweep-keeps-its-mark",
-        breaks: "a deleted collection is swept for ever, and those behind it never",
+        breaks: "a finished sweep keeps its marker, so later deleted collections are never swept",
         suite: "everything",
         check: "what is deleted is swept",
         file: "crates/models/redis/src/gc/elements.rs",
@@ -96,7 +104,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "sweep-skips-a-row",
-        breaks: "the next batch of a sweep begins behind the first row that is left",
+        breaks: "a sweep resumes after the first remaining row, and skips it",
         suite: "everything",
         check: "every row has an owner",
         file: "crates/models/redis/src/gc/elements.rs",
@@ -106,7 +114,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "snapshot-without-elements",
-        breaks: "a snapshot omits the elements of spread collections",
+        breaks: "a snapshot omits the elements of large collections",
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/models/redis/src/snapshot/transfer.rs",
@@ -116,7 +124,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "snapshot-without-marks",
-        breaks: "a snapshot omits the marks of deleted collections",
+        breaks: "a snapshot omits the garbage markers of deleted collections",
         suite: "everything",
         check: "equal positions have equal digests",
         file: "crates/models/redis/src/snapshot/transfer.rs",
@@ -126,7 +134,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "set-leaves-the-elements",
-        breaks: "a plain SET does not look whether it overwrites a spread collection",
+        breaks: "a SET that overwrites a large collection leaves its elements behind",
         suite: "everything",
         check: "every row has an owner",
         file: "crates/models/redis/src/ops/strings.rs",
@@ -136,7 +144,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "rename-buries-the-elements",
-        breaks: "RENAME deletes the old key with its elements",
+        breaks: "RENAME marks the elements as garbage, although the new key uses them",
         suite: "everything",
         check: "a generation has one use",
         file: "crates/models/redis/src/ops/copy.rs",
@@ -146,7 +154,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "copy-shares-the-elements",
-        breaks: "COPY of a spread collection copies its key alone",
+        breaks: "COPY of a large collection copies only its key, so both keys share the elements",
         suite: "everything",
         check: "a generation has one use",
         file: "crates/models/redis/src/commands/key.rs",
@@ -186,7 +194,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "change-clears-the-deadline",
-        breaks: "a collection loses its deadline when it changes",
+        breaks: "a collection loses its TTL when it changes",
         suite: "everything",
         check: "commands answer as the model of Redis does",
         file: "crates/models/redis/src/collections/access.rs",
@@ -196,7 +204,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "old-score-stays-in-the-order",
-        breaks: "a member of a spread sorted set that gets another score stands at both",
+        breaks: "a member of a large sorted set that gets a new score is also listed under the old one",
         suite: "everything",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/collections/sorted_set/mod.rs",
@@ -206,7 +214,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "overwritten-member-counted",
-        breaks: "a member that a spread collection already has is counted again",
+        breaks: "a member that a large collection already has is counted again",
         suite: "everything",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/collections/members/mod.rs",
@@ -216,7 +224,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "collections",
         name: "renewal-leaves-the-old-row",
-        breaks: "a member that is moved away from removed rows also stays under its old name",
+        breaks: "a rehash copies a member to its new row, and does not delete the old one",
         suite: "everything",
         check: "a collection has the rows that it counts",
         file: "crates/models/redis/src/collections/rehash.rs",
@@ -246,7 +254,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "flushall-spares-a-database",
-        breaks: "FLUSHALL begins with database 2",
+        breaks: "FLUSHALL skips database 1",
         suite: "everything",
         check: "commands answer as the model of Redis does",
         file: "crates/models/redis/src/keys/mod.rs",
@@ -256,7 +264,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "transaction-stays-in-a-flushed-database",
-        breaks: "commands behind FLUSHDB in a transaction work on the keys that are gone",
+        breaks: "the commands after FLUSHDB in a transaction work on the flushed keys",
         suite: "everything",
         check: "commands answer as the model of Redis does",
         file: "crates/models/redis/src/commands/database.rs",
@@ -266,7 +274,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "databases",
         name: "transaction-follows-a-swapped-database",
-        breaks: "commands behind SWAPDB in a transaction work on the other database",
+        breaks: "the commands after SWAPDB in a transaction work on the other database",
         suite: "everything",
         check: "commands answer as the model of Redis does",
         file: "crates/models/redis/src/commands/database.rs",

@@ -1,4 +1,13 @@
-//! Mutants (deliberate bugs) in ACL users, and in how their changes reach all nodes and connections.
+//! Mutants of ACL users, and of how their changes reach all stores (nodes) and connections.
+//!
+//! The controller orders the changes. Each store checks permissions against its own copy, under a short *lease*
+//! that half of the stores or the controller renew. A change is answered when all stores have it, or when all older
+//! leases have expired. The id of an exactly-once *session* has a *mark* of its owner. A *key space* is one
+//! tenant's etcd, with its own roles. A cluster is *locked* once it has users, and must then disconnect the clients
+//! that never logged in.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as U1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -6,7 +15,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "users-without-a-lease",
-        breaks: "U1: a store that is cut off goes on serving",
+        breaks: "U1: a partitioned store keeps serving after its lease has expired",
         suite: "users",
         check: "a change of users is in force on every node",
         file: "crates/cluster/store/src/users.rs",
@@ -26,7 +35,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "users-lease-too-long",
-        breaks: "U1: the other stores give a lease that outlasts the wait of a change",
+        breaks: "U1: a lease lasts longer than a change of users waits for it",
         suite: "users",
         check: "a change of users is in force on every node",
         file: "crates/cluster/store/src/users.rs",
@@ -36,7 +45,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "users-lease-without-an-answer",
-        breaks: "U1: a question that the controller has not answered renews the lease",
+        breaks: "U1: a failed request to the controller renews the lease",
         suite: "users",
         check: "a change of users is in force on every node",
         file: "crates/cluster/store/src/users.rs",
@@ -46,7 +55,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "users-change-without-a-wait",
-        breaks: "U2: a change is answered as soon as most stores have it",
+        breaks: "U2: a change is answered as soon as most stores have it, before the others' leases expire",
         suite: "users",
         check: "a change of users is in force on every node",
         file: "crates/cluster/store/src/users.rs",
@@ -56,7 +65,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "users-change-misses-one-store",
-        breaks: "U2: a rule is not in force on one node",
+        breaks: "U2: a change is answered when all stores but one have it",
         suite: "users",
         check: "a change of users is in force on every node",
         file: "crates/cluster/store/src/users.rs",
@@ -66,7 +75,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "users-forgotten-at-a-start",
-        breaks: "U2: a store starts without the users that it had",
+        breaks: "U2: a restarted store does not load its stored users",
         suite: "users",
         check: "a change of users is in force on every node",
         file: "crates/cluster/store/src/users.rs",
@@ -76,7 +85,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "first-users-never-late",
-        breaks: "U3: a store that missed the locking keeps its clients",
+        breaks: "U3: a store that gets the cluster's first users late keeps its unauthenticated clients",
         suite: "users",
         check: "nobody stays who came without a login",
         file: "crates/cluster/store/src/users.rs",
@@ -86,7 +95,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "users-change-overwrites-another",
-        breaks: "two changes from the same table are both taken",
+        breaks: "two changes that are based on the same version of the users are both accepted",
         suite: "users",
         check: "no change of users is lost",
         file: "crates/cluster/controller/src/users.rs",
@@ -106,7 +115,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "connection-passes-to-a-namesake",
-        breaks: "a connection goes on as a new user that has the name of its deleted one",
+        breaks: "a deleted user's connection stays logged in as a new user with the same name",
         suite: "users",
         check: "a connection ends with its user",
         file: "crates/frontends/acl/src/login.rs",
@@ -116,7 +125,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "changed-user-keeps-its-rules",
-        breaks: "a node takes a changed user for the one that it has",
+        breaks: "a node keeps a user's old ACL rules after a change",
         suite: "users",
         check: "a change of users is in force on every node",
         file: "crates/frontends/acl/src/table.rs",
@@ -126,7 +135,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "session-of-any-user",
-        breaks: "S7: whoever knows an id may use it",
+        breaks: "S7: any user who knows a session's id can use it",
         suite: "sessions",
         check: "a session is its owner's alone",
         file: "crates/frontends/resp/src/commands/once/session_ids.rs",
@@ -136,7 +145,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "owned-session-without-its-mark",
-        breaks: "S7: an id without its mark reaches the owner's answers",
+        breaks: "S7: a session id with its mark removed gives access to the owner's stored answers",
         suite: "sessions",
         check: "a session is its owner's alone",
         file: "crates/frontends/resp/src/commands/once/session_ids.rs",
@@ -146,7 +155,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "status-of-a-lost-key",
-        breaks: "S7: ONCE STATUS gives an answer whatever has become of the user's rules",
+        breaks: "S7: ONCE STATUS returns a stored answer although the user has lost the permission for it",
         suite: "sessions",
         check: "an answer needs the right to its key",
         file: "crates/frontends/resp/src/commands/once/statuses.rs",
@@ -156,7 +165,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "old-session-gets-an-owner",
-        breaks: "S7: an id from before sessions had owners names other writes, so a repeat runs again",
+        breaks: "S7: a session id from before ids had owners is given one, so a retry runs again",
         suite: "sessions",
         check: "a repeat gets the first answer",
         file: "crates/frontends/resp/src/commands/once/mod.rs",
@@ -166,7 +175,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "waiter-keeps-its-rights",
-        breaks: "W4: a woken client pops by the rights with which it began to wait",
+        breaks: "W4: a woken blocked client pops with the permissions that it had when it blocked",
         suite: "sessions",
         check: "a waiter takes only what it may",
         file: "crates/frontends/resp/src/commands/blocking/keys.rs",
@@ -176,7 +185,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "role-in-every-key-space",
-        breaks: "U4: a role allows the same keys of other tenants",
+        breaks: "U4: a role also grants access to the same keys in other key spaces",
         suite: "roles",
         check: "no call and no role reaches beyond its key space",
         file: "crates/frontends/acl/src/user.rs",
@@ -186,7 +195,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "root-changes-any-tenant",
-        breaks: "U4: a key space's administrator sets the password of another's user",
+        breaks: "U4: a key space's administrator can set the password of another key space's user",
         suite: "roles",
         check: "no call and no role reaches beyond its key space",
         file: "crates/frontends/acl/src/etcd.rs",
@@ -196,7 +205,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "delegated-user-is-rebound",
-        breaks: "U4: a user whose password a tenant knows is given another key space",
+        breaks: "U4: a user whose password one tenant has set can be bound to another key space",
         suite: "roles",
         check: "a user whose password a tenant has set gets no other keys without a reset",
         file: "crates/frontends/acl/src/user.rs",
@@ -206,7 +215,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "roles-outlast-their-key-space",
-        breaks: "U4: the next key space of a name has the roles of the deleted one",
+        breaks: "U4: a key space that is deleted and created again keeps its old roles",
         suite: "roles",
         check: "the roles end with their key space",
         file: "crates/frontends/acl/src/table.rs",
@@ -216,7 +225,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "users",
         name: "change-outlasts-its-caller",
-        breaks: "U4: a deleted tenant's last call adds a user to the next key space of its name",
+        breaks: "U4: a deleted tenant's last call adds a user to a new key space with the same name",
         suite: "roles",
         check: "a change ends with the rights of its caller",
         file: "crates/frontends/acl/src/etcd.rs",

@@ -1,4 +1,11 @@
-//! Mutants (deliberate bugs) in Redis's WATCH (section V of `docs/internals/rules.md`).
+//! Mutants of Redis's WATCH.
+//!
+//! The shard's leader keeps watches in memory, and any write of the key *breaks* them. WATCH returns a *mark* for
+//! each key, which EXEC carries. The leader checks the marks once all earlier writes of those keys are applied, and
+//! logs its *verdict* in their place. It passes intact watches on in a leadership transfer, split or merge.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as V1 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -6,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "watch-compares-values",
-        breaks: "V1: EXEC runs if the watched keys hold again what they held",
+        breaks: "V1: EXEC runs if a watched key was changed and then changed back",
         suite: "everything",
         check: "a transaction runs only if no watched key was written",
         file: "crates/cluster/redis-shard/src/apply.rs",
@@ -16,7 +23,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "watch-misses-a-new-key",
-        breaks: "V1: a key that was absent, came and went does not break its watch",
+        breaks: "V1: creating and then deleting a watched key that was absent does not break its watch",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/watches/mod.rs",
@@ -46,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "watch-misses-an-earlier-proposal",
-        breaks: "V2: a write that was proposed before WATCH and is applied behind it does not count",
+        breaks: "V2: a write that is proposed before WATCH and applied after it does not break the watch",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/watches/mod.rs",
@@ -56,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "watch-misses-a-later-proposal",
-        breaks: "V2: EXEC is judged while a write of its key is proposed and not applied",
+        breaks: "V2: an EXEC's watches are checked while a write of a watched key is not applied yet",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/sequencer.rs",
@@ -66,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "watch-misses-its-round",
-        breaks: "V2: a write earlier in the same round of scripts does not count",
+        breaks: "V2: a write does not break the watch of an EXEC that runs in the same batch of scripts",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/scripts/run_round.rs",
@@ -76,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "repeat-watches-afresh",
-        breaks: "V3: a repeated EXEC goes by the newest WATCH of its key",
+        breaks: "V3: a retried EXEC is checked against the newest WATCH of its key, instead of its own",
         suite: "scenes",
         check: "a command has the reply that the scene expects",
         file: "crates/models/redis/src/watches/mod.rs",
@@ -106,7 +113,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "watches-not-handed-over",
-        breaks: "V5: a transfer breaks every watch",
+        breaks: "V5: a leadership transfer breaks every watch",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/store/src/store/handover.rs",
@@ -126,7 +133,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "transactions",
         name: "watches-of-other-shards-handed-over",
-        breaks: "V5: a merge revives the watch of a key that a split had given away",
+        breaks: "V5: a merge revives the watch of a key that a split had moved to another shard",
         suite: "batches",
         check: "a command has the reply that the scene expects",
         file: "crates/cluster/redis-shard/src/watches/handover.rs",

@@ -1,4 +1,11 @@
-//! Mutants (deliberate bugs) in running one store on several worker threads, each with its own Raft log.
+//! Mutants of running one store (node) on several *worker* threads, each with its own shards and Raft log.
+//!
+//! The workers share a *registry* of the store's replicas. Each has its own connection to a peer, a *worker link*,
+//! which begins and ends with the store's connection. When the number of workers changes, all records are rewritten
+//! to a new set of logs. A replica with a damaged log is *quarantined*, and does not vote.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`. Codes such as K2 name rules in `docs/internals/rules.md`.
 
 use super::Mutant;
 
@@ -6,7 +13,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "workers",
         name: "replica-created-while-being-born",
-        breaks: "K2: a worker creates an empty replica of a shard to which a split has just given its state",
+        breaks: "K2: a worker creates an empty replica of a shard that a split has just initialized",
         suite: "workers",
         check: "no empty replica replaces the child of a split",
         file: "crates/cluster/store/src/membership/lifecycle.rs",
@@ -26,7 +33,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "workers",
         name: "send-on-a-later-connection",
-        breaks: "K3: what a worker has sent for one connection goes out on the next",
+        breaks: "K3: a message for a connection that has ended is sent on the next one",
         suite: "workers",
         check: "a message goes out on the connection",
         file: "crates/cluster/store/src/store/workers.rs",
@@ -46,7 +53,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "workers",
         name: "old-worker-link-is-handed-on",
-        breaks: "K3: a message of an earlier connection comes through another worker",
+        breaks: "K3: a message of an earlier connection is accepted if another worker passes it on",
         suite: "workers",
         check: "a worker link ends with its connection",
         file: "crates/cluster/store/src/store/workers.rs",
@@ -56,7 +63,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "workers",
         name: "send-on-a-later-worker-link",
-        breaks: "K3: what a worker has for one worker link goes out on the next",
+        breaks: "K3: messages that were queued for an ended worker link are sent on the next one",
         suite: "workers",
         check: "a worker link ends with its connection",
         file: "crates/cluster/store/src/store/peers.rs",
@@ -66,7 +73,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "workers",
         name: "workers-keep-old-users",
-        breaks: "K4: the other workers learn of a new lease, but not of new users",
+        breaks: "K4: the other workers get the renewed lease on the ACL users, but keep the old users",
         suite: "users",
         check: "a change of users is in force on every node",
         file: "crates/cluster/store/src/store/workers.rs",
@@ -76,7 +83,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "workers",
         name: "neighbor-asked-in-a-later-epoch",
-        breaks: "a request for another worker names a split that this has not applied, and goes back and forth",
+        breaks: "a request bounces between two workers, because one has not applied a split yet",
         suite: "splits",
         check: "a process stops only for what its disks do",
         file: "crates/cluster/store/src/requests/forwarding.rs",
@@ -86,7 +93,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "workers",
         name: "unfinished-logs-count",
-        breaks: "P9: the new logs own the shards before they are complete",
+        breaks: "P9: a restart uses the new set of logs although it is incomplete",
         suite: "workers",
         check: "the new logs hold what the old ones held",
         file: "crates/replication/storage/src/log/set.rs",
@@ -116,7 +123,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "workers",
         name: "new-logs-end-the-quarantine",
-        breaks: "P9: a shard whose log was damaged is trusted in the new one",
+        breaks: "P9: a quarantined replica is no longer quarantined in the new set of logs",
         suite: "workers",
         check: "a quarantine moves with its shard",
         file: "crates/replication/storage/src/log/set.rs",

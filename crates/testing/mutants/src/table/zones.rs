@@ -1,4 +1,10 @@
-//! Mutants (deliberate bugs) in spreading a shard's replicas over availability zones.
+//! Mutants of spreading a shard's replicas over availability zones, so that the loss of one zone leaves a majority.
+//!
+//! The controller's schedulers move replicas apart, and keep them apart when they balance or *drain* (empty)
+//! stores. The controller is itself a shard, without user keys.
+//!
+//! Each mutant (deliberate bug) swaps the backquoted part of `original` for `replacement`. `suite` must then fail,
+//! usually with a message that begins with `check`.
 
 use super::Mutant;
 
@@ -16,7 +22,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         area: "schedulers",
         name: "controller-stays-in-one-zone",
-        breaks: "only shards with keys are moved apart",
+        breaks: "the replicas of the controller's own shard are not moved apart",
         suite: "zones",
         check: "no shard depends on a zone",
         file: "crates/cluster/controller/src/schedule/spread_zones.rs",
