@@ -1,5 +1,17 @@
 //! The election of the master that Sentinel ports name, on a simulated network. Each seed picks a cluster and a series of
 //! faults, one node at a time. Then it blocks client addresses, and asks for failovers.
+//!
+//! Every node serves all keys, so the master is only the address that clients are given, and it should rarely change.
+//! The Sentinels (the nodes with a Sentinel port) choose it by gossip:
+//!
+//! - A *claim* names a master and an epoch. Each Sentinel adopts the highest claim that it hears.
+//! - A *hello* is a Sentinel's periodic message: its claim, whether it can serve, and whether it hears the master.
+//! - A *probe* is an attempt to connect to another Sentinel's client address.
+//! - A *report* is a hello plus the sender's uptime and probe results. Older releases send only hellos.
+//!
+//! The candidate with the lowest id claims the next epoch if it hears a majority, and the master is down for all of
+//! those. A master that a majority's probes cannot reach is replaced too, but only by a reachable node. The new claim
+//! names the most reachable candidate, and among equals the one with the longest uptime.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,7 +25,7 @@ const TICK_MS: u32 = 50;
 const ELECTION_TICKS: u32 = 10;
 /// A connection breaks after this much silence.
 const SILENCE_TICKS: u64 = 60;
-/// A node without a majority goes on serving for this long after its connections have broken.
+/// A node without a majority keeps serving for this long after its connections have broken.
 const GRACE_TICKS: u64 = 40;
 /// The time for a failover while a majority of the Sentinels is left, and without one.
 const FAILOVER_TICKS: u64 = 40;

@@ -1,5 +1,13 @@
 //! The export and import of a shard's key-value pairs, as a Raft snapshot carries them. A *space* is the
 //! prefix of a shard's rows in the engine, and differs between the sender and the receiver.
+//!
+//! An engine key is one byte for the kind of row, four for the space (`key[1..5]`), and a body. An exported key
+//! omits the space. These tests have two kinds of rows:
+//!
+//! ```text
+//! 'd' | space u32 | slot u16 | hash u32 | key    a Redis key; its slot and hash are computed from it
+//! 'x' | space u32 | expiry time u64 | key        its entry in the expiry index, if it has a TTL
+//! ```
 
 use bytes::Bytes;
 use quorate_model_redis::{Exported, Generations, Space, Txn, apply, data_range, digest, export, import_key};
@@ -8,7 +16,7 @@ use quorate_storage::engine::Pair;
 
 use crate::model::{MapView, SPACE, set_with};
 
-/// Some keys with and without expiry times, in `SPACE` and in the spaces before and after it.
+/// Seven keys, three of them with expiry times, in `SPACE` and in the spaces before and after it.
 fn filled() -> MapView {
     let mut view = MapView::default();
     let keys = ["", "a", "b", "foo", "{foo}1", "{foo}2", "long key with spaces"];
@@ -34,6 +42,7 @@ fn filled() -> MapView {
     view
 }
 
+/// Exports a whole space, and returns its chunks, each a list of rows.
 fn export_all(view: &MapView, space: Space, max_bytes: usize) -> Vec<Vec<Pair>> {
     let mut chunks: Vec<Vec<Pair>> = Vec::new();
     loop {
@@ -58,6 +67,7 @@ fn what_is_exported_arrives_whatever_the_chunk() {
     let whole = export_all(&source, SPACE, usize::MAX);
     assert_eq!(whole.len(), 1);
     assert!(whole[0].iter().map(|(key, _)| key).is_sorted());
+    // Seven 'd' rows and three 'x' rows.
     assert_eq!(whole[0].len(), 7 + 3);
     for max_bytes in [0, 1, 20, 50, 100] {
         let chunks = export_all(&source, SPACE, max_bytes);
@@ -96,6 +106,8 @@ fn an_export_behind_the_last_key_is_empty() {
 
 #[test]
 fn malformed_keys_are_not_imported() {
+    // The fourth row of the only chunk is a 'd' row. A change to any of its bytes makes the kind invalid for
+    // this body, or the slot or hash wrong for the key.
     let good = export_all(&filled(), SPACE, usize::MAX)[0][3].0.clone();
     assert!(import_key(SPACE, &good).is_some());
     for at in 0..good.len() {
@@ -103,9 +115,12 @@ fn malformed_keys_are_not_imported() {
         bad[at] ^= 0x40;
         assert_eq!(import_key(SPACE, &bad), None, "byte {at} changed");
     }
+    // In order: no kind; no body; five bytes where slot and hash need six; no body; seven bytes where the expiry
+    // time needs eight; an unknown kind.
     for bad in [&b""[..], b"d", b"dslhas", b"x", b"xdeadlin", b"yxxxxxxxxxxxx"] {
         assert_eq!(import_key(SPACE, bad), None, "{}", bad.escape_ascii());
     }
+    // Any eight bytes are an expiry time, here that of the empty key. The import inserts `SPACE`, which is 7.
     assert_eq!(import_key(SPACE, b"xdeadline").unwrap(), b"x\0\0\0\x07deadline");
 }
 

@@ -1,4 +1,8 @@
 //! Commands whose behavior was corrected in a later cluster version. Old log entries keep the first behavior.
+//!
+//! Each behavior is a *revision*. Before a command is logged, `correct_as_of` *marks* it by appending the revision's
+//! number to its name, as in `xadd 2`, so that every replica runs the same one. The first revision has no suffix.
+//! `Ours` runs commands on Quorate's data model, and `Beside` compares that with a real Redis.
 
 use quorate_model_redis::commands::{self, dump};
 use quorate_proto::Resp;
@@ -12,7 +16,7 @@ fn ask(ours: &mut Ours, text: &str) -> Vec<String> {
     Reply::read(&mut &ours.run(&line(text), Resp::Two)[..]).texts()
 }
 
-/// Redis 7.0 is wrong here, so the entries are counted.
+/// Redis 7.0 reports a wrong lag, so the expected one is counted with XRANGE instead.
 #[test]
 fn the_lag_is_what_a_group_has_left_to_read() {
     for seed in 0..100 {
@@ -73,7 +77,8 @@ const CHANGED: &[[&str; 3]] = &[
     ],
 ];
 
-/// Commands, each with its reply in release 0.1.4 and in Redis 8.8. Each row begins where the one before has left its side.
+/// Commands, each with its reply in release 0.1.4 and in Redis 8.8. Each version runs them in order on
+/// its own data.
 #[rustfmt::skip]
 const CHANGED_IN_8_8: &[[&str; 3]] = &[
     [r#"json.set k $ [{"id":1,"tags":["a"]},{"id":2,"tags":["a","b"]},{"id":3,"tags":["c"]}]"#, "OK", "OK"],
@@ -128,7 +133,7 @@ fn at_version(cluster_version: u16) -> Ours {
     ours
 }
 
-/// The order of collections is the one that the earlier release had.
+/// At the older cluster version, even the order of a collection's elements is that of the earlier release.
 #[test]
 fn commands_follow_redis_8_only_once_the_cluster_does() {
     let version = quorate_model_redis::commands::spec::Addition::Redis8Behavior.version();
@@ -167,6 +172,7 @@ fn payloads_of_redis_7_2_and_later_are_restored_only_once_the_cluster_follows_re
     }
 }
 
+/// Each case lists the command's name as marked at three ascending cluster versions.
 #[test]
 fn a_command_is_marked_once_with_the_newest_revision_that_it_needs() {
     let version = quorate_model_redis::commands::spec::Addition::Redis8Behavior.version();
@@ -190,6 +196,7 @@ fn a_command_is_marked_once_with_the_newest_revision_that_it_needs() {
         {
             let mut args = line(text);
             commands::correct_as_of(&mut args, version);
+            // Marking is idempotent: a second call must not append another suffix.
             commands::correct_as_of(&mut args, version);
             assert_eq!(args[0], name, "{text}");
         }
