@@ -39,12 +39,10 @@ fn crc16(bytes: &[u8]) -> u16 {
 /// The slot of a key; only the first non-empty {hashtag} is hashed where there is one.
 fn slot(key: &[u8]) -> usize {
     let mut hashed = key;
-    if let Some(open) = key.iter().position(|&b| b == b'{') {
-        if let Some(len) = key[open + 1..].iter().position(|&b| b == b'}') {
-            if len > 0 {
-                hashed = &key[open + 1..open + 1 + len];
-            }
-        }
+    if let Some(open) = key.iter().position(|&b| b == b'{')
+        && let Some(len @ 1..) = key[open + 1..].iter().position(|&b| b == b'}')
+    {
+        hashed = &key[open + 1..open + 1 + len];
     }
     crc16(hashed) as usize % SLOTS
 }
