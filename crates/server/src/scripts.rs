@@ -21,6 +21,7 @@ use quorate_redis_shard::{RedisStore as _, Round, RoundResult};
 use quorate_resp::{Caller, ScriptNode};
 use quorate_storage::claims;
 use quorate_store::{Store, StoreError, Times};
+use quorate_text::phrases::{SCRIPT_REPLY_TOO_LONG, SCRIPT_TOO_LARGE, SCRIPT_TOO_SLOW};
 
 use crate::config::ServerConfig;
 use crate::memory;
@@ -242,19 +243,13 @@ impl ScriptRunner {
                 "Script killed by user with SCRIPT KILL".into()
             }
             CutOff::Stopped | CutOff::ByHost => {
-                format!(
-                    "the script ran for more than {} ms (script_timeout_ms)",
-                    time.as_millis()
-                )
+                format!("{SCRIPT_TOO_SLOW} {} ms (script_timeout_ms)", time.as_millis())
             }
             CutOff::Memory => {
-                format!("the script needed more than {memory_bytes} bytes (script_memory_bytes)")
+                format!("{SCRIPT_TOO_LARGE} {memory_bytes} bytes (script_memory_bytes)")
             }
             CutOff::ReplyTooLong => {
-                format!(
-                    "the script's reply would be longer than {} MiB",
-                    (memory_bytes >> 21).max(64)
-                )
+                format!("{SCRIPT_REPLY_TOO_LONG} {} MiB", (memory_bytes >> 21).max(64))
             }
         }
     }

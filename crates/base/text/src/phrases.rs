@@ -1,6 +1,6 @@
 //! The parts of error messages on which programs act.
 //!
-//! The text after an error's code may change from release to release, except for these. Released clients and tools look
+//! The text after an error's code may change from release to release, except for these. Released nodes, clients and tools look
 //! for them in what a node sends, so they are frozen: never change one, or a message so that it lacks its phrase.
 
 /// In a `NOTAPPLIED`: `ONCE STATUS` has decided that this write is not to run.
@@ -24,6 +24,13 @@ pub const OTHER_COMMAND: &str = "ERR another command ran";
 pub const TOO_MANY_CLIENTS: &str = "ERR max number of clients";
 /// Begins the reply to a read that asks for too much.
 pub const REPLY_TOO_LONG: &str = "ERR the reply would be longer";
+
+/// In an error: a script was aborted at its time limit.
+pub const SCRIPT_TOO_SLOW: &str = "the script ran for more than";
+/// In an error: a script was aborted at its memory limit.
+pub const SCRIPT_TOO_LARGE: &str = "the script needed more than";
+/// In an error: a script was aborted for the length of its reply.
+pub const SCRIPT_REPLY_TOO_LONG: &str = "the script's reply would be longer than";
 
 // The client library's errors hold the cause of a failed connection only as text, so these two come from `quorate-tls`.
 

@@ -1,7 +1,7 @@
 //! The texts of the error replies for requests that were refused or whose outcome is unknown. Client libraries match on
 //! the first word, and Quorate's own client also on later ones.
 
-use quorate_proto::{Delay, UnknownReason};
+use quorate_proto::UnknownReason;
 
 use quorate_store::Refusal;
 
@@ -51,17 +51,6 @@ fn bad_request(refusal: Refusal) -> Vec<u8> {
 #[must_use]
 pub fn unavailable(reason: impl std::fmt::Display) -> Vec<u8> {
     format!("CLUSTERDOWN {reason}").into_bytes()
-}
-
-/// Whether an error says that a command has run into a limit on its time or size. Applications often ignore those, so
-/// operators must hear of them.
-#[must_use]
-pub fn is_for_limit(error: &str) -> bool {
-    let is_aborted = error.contains("; it has changed nothing") && !error.contains("SCRIPT KILL");
-    let is_delayed = |delay: &Delay| error.contains(&delay.to_string());
-    is_aborted
-        || error.starts_with("ERR the reply would be longer than")
-        || error.contains("request_timeout_ms") && Delay::ALL.iter().any(is_delayed)
 }
 
 /// Says why an outcome is unknown.

@@ -1,10 +1,13 @@
 //! Process-wide counters of commands and error replies, for INFO commandstats, errorstats and latencystats.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
 
 use parking_lot::{Mutex, MutexGuard};
+use quorate_proto::{CommandError, Delay};
+use quorate_text::phrases::{SCRIPT_REPLY_TOO_LONG, SCRIPT_TOO_LARGE, SCRIPT_TOO_SLOW};
 
 use crate::histogram::{BUCKETS, Histogram};
 
@@ -144,6 +147,25 @@ pub fn last_refusal() -> Option<(u64, String)> {
     errors().last_refusal.clone()
 }
 
+/// Whether an error reply says that a command has run into a limit on its time or size. Applications often ignore those, so
+/// operators must hear of them. Another node may have made the reply, so only its text is known here. That is compared
+/// with the errors' own definitions.
+fn is_for_limit(reply: &str) -> bool {
+    static TEXTS: LazyLock<Vec<String>> = LazyLock::new(|| {
+        let of_model = quorate_model_redis::limit_errors().map(String::from_utf8_lossy_owned);
+        let of_scripts = [SCRIPT_TOO_SLOW, SCRIPT_TOO_LARGE, SCRIPT_REPLY_TOO_LONG].map(str::to_owned);
+        let of_budgets =
+            [CommandError::OverMemoryBudget, CommandError::OverWorkBudget].map(|error| error.to_string());
+        let of_timeouts = Delay::ALL.iter().map(Delay::to_string);
+        of_timeouts
+            .chain(of_model)
+            .chain(of_scripts)
+            .chain(of_budgets)
+            .collect()
+    });
+    TEXTS.iter().any(|text| reply.contains(text))
+}
+
 /// Counts an error reply by its text.
 #[cold]
 pub(crate) fn count_error(text: &[u8]) {
@@ -153,8 +175,7 @@ pub(crate) fn count_error(text: &[u8]) {
             .iter()
             .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     let start = String::from_utf8_lossy(&text[..text.len().min(REFUSAL_BYTES_MAX)]);
-    let refusal =
-        quorate_api::error_replies::is_for_limit(&start).then(|| start.replace(char::is_control, " "));
+    let refusal = is_for_limit(&start).then(|| start.replace(char::is_control, " "));
     let Errors {
         total,
         by_code,
@@ -168,4 +189,37 @@ pub(crate) fn count_error(text: &[u8]) {
         .filter(|code| is_code && (by_code.len() < CODES_MAX || by_code.contains_key(*code)));
     *by_code.entry(code.unwrap_or("ERR").to_owned()).or_default() += 1;
     *total += 1;
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_api::error_replies::{not_applied, not_read};
+    use quorate_store::Refusal;
+
+    use super::*;
+
+    #[test]
+    fn operators_hear_of_budgets_sizes_and_timeouts_and_of_no_other_errors() {
+        let is_reported = |reply: &[u8]| {
+            is_for_limit(&String::from_utf8_lossy(
+                &reply[..reply.len().min(REFUSAL_BYTES_MAX)],
+            ))
+        };
+        let budgets = [CommandError::OverMemoryBudget, CommandError::OverWorkBudget];
+        let timeouts = Delay::ALL.iter().map(|delay| Refusal::Delayed(*delay));
+        for reply in timeouts
+            .flat_map(|refusal| [not_applied(refusal), not_read(refusal)])
+            .chain(budgets.map(|error| error.to_string().into_bytes()))
+            .chain(quorate_model_redis::limit_errors())
+        {
+            assert!(is_reported(&reply), "{}", reply.escape_ascii());
+        }
+        for reply in [
+            "ERR Script killed by user with SCRIPT KILL; it has changed nothing",
+            "ERR syntax error",
+            &CommandError::Internal.to_string(),
+        ] {
+            assert!(!is_reported(reply.as_bytes()), "{reply}");
+        }
+    }
 }

@@ -16,7 +16,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `text`, `error` | Redis's numbers, hashes and glob patterns; how a command fails |
+//! | `text`, `error`, `limit_errors` | Redis's numbers, hashes and glob patterns; how a command fails; the errors for too large ones |
 //! | `layout`, `routing` | how keys and values are stored; which slot a request goes to |
 //! | `keys` | [`Keys`], the context of a command: lookups, lazy expiry, strings, notifications |
 //! | `collections` | lists, sets, sorted sets, hashes and streams |
@@ -91,6 +91,7 @@ mod json;
 pub mod key_stats;
 mod keys;
 mod layout;
+mod limit_errors;
 mod ops;
 mod preload;
 mod query;
@@ -132,6 +133,7 @@ pub use layout::{
     generations_range, index_range, key_of_row, own_elements, own_keys, scan_position, session_range,
     slot_of, slot_of_data_key, slot_ranges, split_expiry_key,
 };
+pub use limit_errors::limit_errors;
 pub use ops::resolve;
 pub use preload::preload;
 pub use query::{Read, query, query_counting};

@@ -15,9 +15,9 @@ use crate::keys::{Keys, Revision};
 use crate::layout::EncodingLevel;
 use crate::meter::Meter;
 
-pub(super) const REPLY_TOO_LONG: Failure =
+pub(crate) const REPLY_TOO_LONG: Failure =
     Failure::new("ERR the reply would be longer than 64 MiB; ask for less at a time");
-const TOO_LONG_FOR_SCRIPT: Failure =
+pub(crate) const TOO_LONG_FOR_SCRIPT: Failure =
     Failure::new("ERR the reply would be longer than a script may read on this node; ask for less at a time");
 
 /// Rewords the refusal of a long reply if the limit was not that for clients, but this allowance of a script.
@@ -73,7 +73,7 @@ pub(super) fn check_reply(reply: &ReplyWriter) -> Result<(), Failure> {
     ReplyLimit::of(reply).check(reply.len())
 }
 
-pub(super) const WRITTEN_TOO_MUCH: Failure =
+pub(crate) const WRITTEN_TOO_MUCH: Failure =
     Failure::new("ERR the transaction has written more than 256 MiB; this command was not run");
 
 /// Gives the reply of the current command room for a key and a field besides the longest value, if its revision has that.

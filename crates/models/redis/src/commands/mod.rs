@@ -25,7 +25,7 @@ mod json;
 mod key;
 pub mod key_sampler;
 mod lcs;
-mod limits;
+pub(crate) mod limits;
 mod list;
 pub mod listing;
 mod memory;

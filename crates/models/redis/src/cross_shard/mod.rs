@@ -47,5 +47,6 @@ pub use fetched::Fetched;
 pub use need::Need;
 pub use precedence::Precedence;
 pub use recent::RecentKeys;
+pub(crate) use transaction::TOO_MUCH;
 pub use transaction::{OVER_BUDGET, Transaction, answer_slot, only_write, question_about, selected_by};
 pub use unrecorded::UnrecordedWrites;

@@ -30,7 +30,7 @@ use crate::text::integer;
 use crate::txn::Txn;
 pub use quorate_proto::addressing::answer_slot;
 
-pub(super) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies is too large; do less in each; it has changed nothing";
+pub(crate) const TOO_MUCH: &str = "ERR what the transaction over slots writes, publishes and replies is too large; do less in each; it has changed nothing";
 
 /// The error of a transaction that fetches or holds too much.
 pub const OVER_BUDGET: &str = "ERR the transaction over shards exceeds its budget (an eighth of the smallest node's memory, and at least 96 MiB), and has changed nothing; do less in each, or give its keys one hash tag";

@@ -32,7 +32,7 @@ use crate::query::Read;
 use crate::request::{Internal, ScriptCall, ScriptMode, StepView};
 use crate::txn::Txn;
 
-const TOO_MUCH: &[u8] =
+pub(crate) const TOO_MUCH: &[u8] =
     b"ERR what the script writes, publishes and replies is too large; do less in each call; it has changed nothing";
 const NO_SCRIPT: &[u8] = b"NOSCRIPT No matching script. Please use EVAL.";
 

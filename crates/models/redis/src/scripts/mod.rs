@@ -26,7 +26,7 @@ pub use crate::request::wire::{scripted, scripted_read};
 pub use crate::request::{ScriptCall, ScriptMode};
 pub use calls::calls_among;
 pub use effects::apply;
-pub(crate) use execution::run_on;
+pub(crate) use execution::{TOO_MUCH, run_on};
 pub use execution::{nothing, read, run};
 pub use scope::{FreeSlots, Scope};
 pub(crate) use shard::ScriptSite;

@@ -115,18 +115,11 @@ fn typed_array(tag: u64, from: &mut &[u8], out: &mut Vec<u8>, known: &mut HalfFl
 }
 
 fn bfloat_16(bits: u64) -> f64 {
-    f32::from_bits((bits << 16) as u32).into()
+    half::bf16::from_bits(bits as u16).to_f64()
 }
 
-/// The value of an IEEE 754 half-precision float.
 fn binary_16(bits: u64) -> f64 {
-    let fraction = (bits & 0x3ff) as f64;
-    let magnitude = match (bits >> 10 & 31) as i32 {
-        0 => libm::ldexp(fraction, -24),
-        31 => f64::INFINITY,
-        exponent => libm::ldexp(1024.0 + fraction, exponent - 25),
-    };
-    if bits & 0x8000 == 0 { magnitude } else { -magnitude }
+    half::f16::from_bits(bits as u16).to_f64()
 }
 
 /// What Redis shows of a 16-bit float: a whole number as it is, and of others the fewest digits that round to it.
