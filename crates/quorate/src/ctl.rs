@@ -227,7 +227,7 @@ pub fn run(args: CtlArgs) -> Result<(), Failure> {
         _ => Format::Short,
     };
     dispatch(&args.target, args.command, format).map_err(|mut failure| {
-        failure.message = too_old(&args.target).unwrap_or_else(|| reword_for_cli(&failure.message));
+        failure.message = too_old(&args.target).unwrap_or_else(|| without_code(&failure.message));
         failure
     })
 }
@@ -283,20 +283,13 @@ fn dispatch(target: &Target, mut command: Command, format: Format) -> Result<(),
     }
 }
 
-/// Rewrites an error that the server worded for Redis clients: drops its code, and names `ctl` commands instead.
-fn reword_for_cli(message: &str) -> String {
-    let mut text = match message.split_once(' ') {
+/// Drops the code with which an error begins for Redis's clients.
+fn without_code(message: &str) -> String {
+    match message.split_once(' ') {
         Some(("ERR", rest)) => rest.to_owned(),
         Some(("BUSY", rest)) => format!("busy: {rest}"),
         _ => message.to_owned(),
-    };
-    if let Some((before, rest)) = text.split_once("QUORATE STORE UNDRAIN")
-        && let Some((_, ours)) = rest.split_once('(')
-    {
-        text = format!("{before}`quorate {}", ours.replace(')', "`"));
     }
-    text.replace("QUORATE SHARDS", "`quorate ctl shards`")
-        .replace("`config`", "`quorate ctl config`")
 }
 
 fn token(target: &Target, ttl: u32, json: bool) -> Result<(), Failure> {

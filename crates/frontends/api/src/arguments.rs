@@ -55,7 +55,7 @@ pub fn shard(text: &[u8]) -> Result<ShardId, Invalid> {
 pub fn route(shard: ShardId, routes: &[ShardRoute]) -> Result<Option<&ShardRoute>, Invalid> {
     match routes.iter().find(|route| route.shard == shard) {
         None if shard != CONTROLLER => Err(Invalid(
-            "ERR no such shard is known here; QUORATE SHARDS lists them",
+            "ERR no such shard is known here; `quorate ctl shards` lists them",
         )),
         route => Ok(route),
     }

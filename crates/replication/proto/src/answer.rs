@@ -190,10 +190,10 @@ wire! {
         #[error("ERR the controller's command is out of range")]
         OutOfRange = 99,
         /// The group that is to join exists already.
-        #[error("ERR there is a group with that id already; `config` lists the groups")]
+        #[error("ERR there is a group with that id already; `quorate ctl config` lists the groups")]
         GroupExists = 112,
         /// The group does not exist.
-        #[error("ERR there is no group with that id; `config` lists the groups")]
+        #[error("ERR there is no group with that id; `quorate ctl config` lists the groups")]
         UnknownGroup = 113,
         /// The join names no group, or a group without stores.
         #[error("ERR a join needs at least one group, and each group at least one store")]
@@ -213,7 +213,7 @@ wire! {
         #[error("ERR the last group cannot leave: nobody would hold its shards; join another group first")]
         LastGroup = 118,
         /// The shard does not exist.
-        #[error("ERR there is no shard with that id; `config` lists the shards")]
+        #[error("ERR there is no shard with that id; `quorate ctl config` lists the shards")]
         UnknownShard = 116,
         /// The shards that are to be merged belong to different groups.
         #[error("ERR the shards are in different groups; move one of them to the other's group first")]

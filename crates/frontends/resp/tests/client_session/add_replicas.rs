@@ -98,7 +98,7 @@ fn replicas_on_draining_and_removed_stores_are_refused() {
     for (words, why) in [
         (
             "QUORATE REPLICA MOVE 2 1 2",
-            "-ERR store 2 is draining, so it takes no new replicas; QUORATE STORE UNDRAIN 2 (ctl undrain 2) ends the drain\r\n",
+            "-ERR store 2 is draining, so it takes no new replicas; `quorate ctl undrain 2` ends the drain\r\n",
         ),
         (
             "QUORATE REPLICA ADD 2 3 4",

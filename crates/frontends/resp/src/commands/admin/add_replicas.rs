@@ -80,8 +80,8 @@ fn check(change: &Manage, rows: &Bytes) -> Result<(), Text> {
         let why = match row.service {
             Service::Active => continue,
             Service::Draining => format!(
-                "ERR store {store} is draining, so it takes no new replicas; QUORATE STORE UNDRAIN {store} (ctl \
-                 undrain {store}) ends the drain"
+                "ERR store {store} is draining, so it takes no new replicas; `quorate ctl undrain {store}` \
+                 ends the drain"
             ),
             Service::Removed => {
                 format!("ERR store {store} was removed and its id is gone for good; choose another")
