@@ -130,7 +130,7 @@ impl Offline {
     }
 
     /// Unsafe recovery: makes the local replicas the only members of their shards, atomically and durably
-    /// (docs/adr/0006). `others` has the state of the replicas on other stores, by shard. The last argument is the
+    /// (docs/adr/0006). `others` has the state of all surviving replicas, by shard. The last argument is the
     /// databases that have dedicated shards.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_server::offline::{Offline, ShardId};
 use quorate_store::inspect::ShardReport;
-use quorate_store::recovery_offline::{Standing, best, own_shards, without_majority};
+use quorate_store::recovery_offline::{Standing, best, own_shards, with_remote_voters};
 use serde_json::json;
 
 use super::{failure, text};
@@ -69,7 +69,7 @@ pub(super) fn run(args: &Recover) -> Result<(), Failure> {
     let mut held = Held::new();
     for (at, (offline, reports)) in stores.iter().enumerate() {
         // These are all shards with a voter on another store. Offline, nothing tells whether that store is alive.
-        for shard in without_majority(reports, offline.identity().store) {
+        for shard in with_remote_voters(reports, offline.identity().store) {
             if args.shard.is_empty() || args.shard.contains(&shard.0) {
                 let of = reports.iter().filter(|report| report.shard == shard);
                 held.entry(shard)

@@ -171,7 +171,7 @@ pub fn own_shards<'a>(reports: impl Iterator<Item = &'a ShardReport>) -> Unsplit
 }
 
 /// The shards that have voters on other stores.
-pub fn without_majority(reports: &[ShardReport], own: StoreId) -> impl Iterator<Item = ShardId> + '_ {
+pub fn with_remote_voters(reports: &[ShardReport], own: StoreId) -> impl Iterator<Item = ShardId> + '_ {
     let is_short = move |report: &&ShardReport| {
         let state = report.state.as_ref();
         state.is_some_and(|state| {

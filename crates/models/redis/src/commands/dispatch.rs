@@ -166,7 +166,7 @@ pub(crate) fn newest_addition(run: &Run) -> Option<Addition> {
     additions.max_by_key(|addition| addition.version())
 }
 
-/// The error of a command that [is newer](is_newer_than) than the cluster's version.
+/// The error of a command that is newer than the cluster's version.
 pub const NEEDS_UPGRADE: &str =
     "ERR this command works once all nodes run this release and the upgrade is finished";
 

@@ -93,7 +93,7 @@ pub struct Setting<'a> {
     pub cluster_version: u16,
     /// The work and memory that each request may use (A13).
     pub budget: Budget,
-    /// Set if a request that writes too many rows may be replicated by its [calls](super::calls) instead.
+    /// Set if a request that writes too many rows may be replicated by its calls instead.
     pub temporaries: Option<&'a Temporaries>,
     /// Counts the receivers of a message.
     pub receivers: Receivers<'a>,

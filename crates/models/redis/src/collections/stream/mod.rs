@@ -7,7 +7,7 @@
 //! 'e' id                                   ->  the fields and values of an entry that is not packed
 //! 'g' group                                ->  its last delivered id and counters
 //! 'k' counted group, consumer              ->  when it was seen, and when it last got an entry
-//! 'l' counted group, time, id              ->  (a pending entry, to be found by the time of its delivery)
+//! 'l' counted group, is owned, time, id    ->  (a pending entry, to be found by the time of its delivery)
 //! 'm' 'n' 'o'                              ->  what producers have added lately: see `idempotence`
 //! 'p' counted group, id                    ->  a delivery that is not acknowledged
 //! 'q' counted group, counted consumer, id  ->  (the same, to be found by its consumer)
