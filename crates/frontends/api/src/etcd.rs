@@ -177,6 +177,8 @@ pub enum Call {
     Write(Write),
     /// Opens, reads or closes a view of all keys and leases at one revision.
     View(BackupStep),
+    /// Reads the open view with this number. The answer is Nil if that is lost.
+    InView(i64, Read),
     /// Makes this store the leader of the key space's shard.
     MoveLeader(StoreId),
     /// Reads or changes the key space's users and roles.
@@ -224,6 +226,7 @@ impl Call {
             // that: it lists them under the node's own login, and then checks the client with `MayRead`.
             Self::Read(Read::Lease(call) | Read::KeepAlive(call), _) if call.lists_keys => may_read_all(),
             Self::Read(Read::Usage(_), _) | Self::View(_) => may_read_all(),
+            Self::InView(_, read) => Self::Read(read.clone(), ReadFrom::Leader).authorize(user, name),
             Self::Auth(call) => call.authorize(user, name),
             Self::Read(Read::State(_) | Read::Lease(_) | Read::Leases(_), _) => may_look_up(),
             Self::Read(Read::KeepAlive(_), _) | Self::Write(Write::Grant(_) | Write::Renew(_)) => {
@@ -267,6 +270,7 @@ impl Call {
                 start: address(),
                 step,
             }),
+            Self::InView(view, ref read) => read.body_in_view(to.name.address(), to.id, view),
             Self::MoveLeader(to) => {
                 let route = routes.iter().find(|route| *route.span.start() == address());
                 let route = route.filter(|route| route.stores.contains(&to));

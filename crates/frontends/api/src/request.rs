@@ -114,7 +114,9 @@ impl Request {
     pub fn cluster_version(&self) -> u16 {
         match self {
             Self::EtcdAdmin(_, admin) => admin.cluster_version(),
-            Self::Etcd(_, etcd::Call::Auth(etcd::AuthCall::Change(_))) => Feature::EtcdAdministration.since(),
+            Self::Etcd(_, etcd::Call::Auth(etcd::AuthCall::Change(_)) | etcd::Call::InView(..)) => {
+                Feature::EtcdAdministration.since()
+            }
             _ => 0,
         }
     }
@@ -186,7 +188,8 @@ impl Request {
                     quoted(change.to_string().as_bytes()).escape_ascii()
                 ));
             }
-            Self::Etcd(to, etcd::Call::View(BackupStep::Open)) => {
+            // Ranges open views too, but only a snapshot reads their pages.
+            Self::Etcd(to, etcd::Call::View(BackupStep::Page { page: 0, .. })) => {
                 return Some(format!("ETCD {} snapshot save", to.name));
             }
             Self::Etcd(to, etcd::Call::MoveLeader(store)) => {

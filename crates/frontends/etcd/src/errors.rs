@@ -20,6 +20,8 @@ enum Cause {
     Login,
     #[error("no majority has answered in time")]
     Outage,
+    #[error("the shard's leader does not have the view")]
+    ViewLost,
 }
 
 fn because(mut status: Status, cause: impl StdError + Send + Sync + 'static) -> Status {
@@ -66,6 +68,14 @@ pub(crate) fn timed_out() -> Status {
 /// Whether a call has failed because no majority has answered in time.
 pub(crate) fn is_outage(status: &Status) -> bool {
     cause_of(status) == Some(&Cause::Outage)
+}
+
+pub(crate) fn view_lost() -> Status {
+    because(Status::unavailable("etcdserver: leader changed"), Cause::ViewLost)
+}
+
+pub(crate) fn is_view_lost(status: &Status) -> bool {
+    cause_of(status) == Some(&Cause::ViewLost)
 }
 
 pub(crate) fn invalid_token() -> Status {

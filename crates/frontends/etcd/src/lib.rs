@@ -20,6 +20,7 @@
 //! | `cluster`, `tokens` | members, status and logins; how long a login lasts |
 //! | `users` | users and roles |
 //! | `snapshot` | a key space as a file of etcd |
+//! | `view` | a state of the key space that stays readable, for snapshots and large ranges |
 //! | `probes` | the pages for version, health and metrics |
 //! | `timer` | measures each call |
 
@@ -46,6 +47,7 @@ mod tenant;
 mod timer;
 mod tokens;
 mod users;
+mod view;
 mod watch;
 
 pub use connection::serve;

@@ -79,6 +79,8 @@ pub struct Facts {
     pub commit: u64,
     /// Its applied index.
     pub applied: u64,
+    /// The version of the cluster that is in force; 0 if it is not known yet.
+    pub cluster_version: u16,
 }
 
 /// The front end's settings.

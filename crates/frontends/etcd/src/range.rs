@@ -1,9 +1,12 @@
 //! Serves etcd's range reads of any size, in bounded memory. The shard answers a page at a time, and all pages are read
-//! at the revision of the first.
+//! at the revision of the first. A compaction may pass that revision between two pages. A client that has asked for the
+//! newest revision must not notice, so the read then begins anew on a *view*, a snapshot that the shard's leader keeps open.
 //!
 //! etcd's responses count all keys of the range, however few they return. Kubernetes lists in pages, each of which would
 //! count the rest again. So the node remembers the count for the request that it expects next. If other nodes have
 //! served some pages meanwhile, it counts only the keys of those pages, and subtracts them.
+
+use std::sync::Arc;
 
 use quorate_api::ordered::ReadFrom;
 use quorate_model_etcd::messages::etcd::{
@@ -11,13 +14,16 @@ use quorate_model_etcd::messages::etcd::{
 };
 use quorate_model_etcd::messages::inner::{RangePage, RangeQuery};
 use quorate_model_etcd::{Error, Keys, Read, check_range};
+use quorate_proto::Feature;
 use quorate_tikv::transport::{Reply, Spool};
 use tonic::Status;
 
 use crate::errors::{self, refusal};
 use crate::exchange::{Requests, Responses};
+use crate::node::Permit;
 use crate::session::{Session, revision_of};
 use crate::tenant::RangeAt;
+use crate::view::{View, with_view};
 
 /// The number of the field `kvs` in a `RangeResponse`, and of that response in a `RangeStreamResponse`.
 const KVS: u32 = 2;
@@ -25,11 +31,11 @@ const PART: u32 = 1;
 /// The most remembered counts of a key space, and the most bytes of the keys of one.
 const COUNTS_MAX: usize = 256;
 const COUNT_KEY_BYTES_MAX: usize = 2 << 10;
-/// How often a read [`restarts`].
-const RESTARTS_MAX: u32 = 3;
 
 struct Pages<'a> {
     session: &'a Session,
+    /// Without a view, each page is read from the current state.
+    view: Option<View>,
     /// What is left to read.
     rest: Option<RangeRequest>,
     /// The header, `more` and `count` of the response.
@@ -38,14 +44,15 @@ struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    fn new(session: &'a Session, request: RangeRequest) -> Result<Self, Status> {
-        check_range(&request).map_err(refusal)?;
-        Ok(Self {
+    /// The request must have passed [`check_range`].
+    fn new(session: &'a Session, view: Option<View>, request: RangeRequest) -> Self {
+        Self {
             session,
+            view,
             rest: Some(request),
             summary: RangeResponse::default(),
             returned: 0,
-        })
+        }
     }
 
     /// Reads the next page. After the last one, `rest` is `None`.
@@ -68,7 +75,9 @@ impl<'a> Pages<'a> {
             skips_count,
             reads_import: false,
         });
-        let page: RangePage = if is_first && request.serializable {
+        let page: RangePage = if let Some(view) = &self.view {
+            Box::pin(view.read(read)).await?
+        } else if is_first && request.serializable {
             let revision = |page: &RangePage| {
                 page.response
                     .as_ref()
@@ -168,35 +177,62 @@ impl<'a> Pages<'a> {
         }
         Ok(())
     }
+
+    /// The whole response.
+    async fn spool_all(mut self) -> Result<Reply, Status> {
+        let mut spool = Spool::new(&self.session.budget);
+        while self.rest.is_some() {
+            self.spool_next(&mut spool).await?;
+        }
+        Ok(spool.finish()?)
+    }
+
+    /// The CRC-32C of all pairs, and the header of the first page.
+    async fn hash_all(mut self) -> Result<(u32, Option<ResponseHeader>), Status> {
+        // As in etcd, the hash of an empty key space is not 0, which JSON would leave out.
+        let mut hash = crc32c::crc32c(b"key");
+        while self.rest.is_some() {
+            for pair in self.next().await? {
+                hash = crc32c::crc32c_append(hash, &prost::Message::encode_length_delimited_to_vec(&pair));
+            }
+        }
+        Ok((hash, self.summary.header))
+    }
 }
 
 fn name_of(request: &RangeRequest) -> RangeAt {
     (request.revision, request.range_end.to_vec(), request.key.to_vec())
 }
 
-/// Whether a read of the newest revision begins anew after this failure, because a compaction has passed it between two pages.
-fn restarts(status: &Status, revision: i64, restarts_left: &mut u32) -> bool {
-    let restarts = errors::is(status, Error::Compacted) && revision <= 0 && *restarts_left > 0;
-    *restarts_left -= u32::from(restarts);
-    restarts
-}
-
-pub(crate) async fn unary(session: &Session, request: RangeRequest) -> Result<Reply, Status> {
-    let mut restarts_left = RESTARTS_MAX;
+/// Gives the pages of a range to `consume`, and a second time from a view if a compaction has overtaken the first.
+async fn read_whole<'a, T, F>(
+    session: &'a Session,
+    request: RangeRequest,
+    consume: impl Fn(Pages<'a>) -> F,
+) -> Result<T, Status>
+where
+    F: Future<Output = Result<T, Status>>,
+{
+    check_range(&request).map_err(refusal)?;
+    let read = |view| consume(Pages::new(session, view, request.clone()));
     loop {
-        let (mut pages, mut spool) = (Pages::new(session, request.clone())?, Spool::new(&session.budget));
-        while pages.rest.is_some() {
-            match pages.spool_next(&mut spool).await {
-                Ok(()) if pages.rest.is_none() => return Ok(spool.finish()?),
-                Ok(()) => {}
-                Err(status) if restarts(&status, request.revision, &mut restarts_left) => {}
-                Err(status) => return Err(status),
-            }
+        match read(None).await {
+            Err(status) if errors::is(&status, Error::Compacted) && request.revision <= 0 => {}
+            result => return result,
+        }
+        // Until an upgrade is finished, only clients compact, so a plain retry will do.
+        if session.facts().cluster_version >= Feature::EtcdAdministration.since() {
+            let turn: Permit = Arc::new(Arc::clone(&session.tenant.ranges_in_view).acquire_owned().await);
+            return Box::pin(with_view(session, &turn, |view| read(Some(view)))).await;
         }
     }
 }
 
-/// Sends each page as it is read.
+pub(crate) async fn unary(session: &Session, request: RangeRequest) -> Result<Reply, Status> {
+    read_whole(session, request, Pages::spool_all).await
+}
+
+/// Sends each page as it is read. So it cannot begin anew, and fails if a compaction overtakes it.
 pub(crate) async fn stream(
     session: &Session,
     mut requests: Requests,
@@ -215,7 +251,7 @@ pub(crate) async fn stream(
             "RangeStream does not support revision filters",
         ));
     }
-    let mut pages = Pages::new(session, request)?;
+    let mut pages = Pages::new(session, None, request);
     while pages.rest.is_some() {
         let mut spool = Spool::new(&session.budget);
         pages.spool_next(&mut spool).await?;
@@ -234,29 +270,13 @@ pub(crate) async fn hash(session: &Session, revision: i64) -> Result<(u32, Optio
         revision,
         ..RangeRequest::default()
     };
-    let mut restarts_left = RESTARTS_MAX;
-    loop {
-        // As in etcd, the hash of an empty key space is not 0, which JSON would leave out.
-        let (mut pages, mut hash) = (Pages::new(session, request.clone())?, crc32c::crc32c(b"key"));
-        while pages.rest.is_some() {
-            match pages.next().await {
-                Ok(pairs) => {
-                    let encoded = pairs.iter().map(prost::Message::encode_length_delimited_to_vec);
-                    hash = encoded.fold(hash, |hash, pair| crc32c::crc32c_append(hash, &pair));
-                    if pages.rest.is_none() {
-                        return Ok((hash, pages.summary.header));
-                    }
-                }
-                Err(status) if restarts(&status, revision, &mut restarts_left) => {}
-                Err(status) => return Err(status),
-            }
-        }
-    }
+    read_whole(session, request, Pages::hash_all).await
 }
 
 /// The first page of a range, for the front end's own small reads.
 pub(crate) async fn first_page(session: &Session, request: RangeRequest) -> Result<RangeResponse, Status> {
-    let mut pages = Pages::new(session, request)?;
+    check_range(&request).map_err(refusal)?;
+    let mut pages = Pages::new(session, None, request);
     let kvs = pages.next().await?;
     Ok(RangeResponse { kvs, ..pages.summary })
 }

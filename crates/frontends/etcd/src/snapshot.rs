@@ -8,24 +8,21 @@ use std::io::{self, Read as _};
 use std::sync::Arc;
 
 use prost::Message;
-use quorate_api::Done;
 use quorate_api::etcd::Call;
 use quorate_etcd_snapshot::{CHECKSUM_BYTES, Contents, Writer};
 use quorate_model_etcd::messages::etcd::{Empty, SnapshotResponse};
 use quorate_model_etcd::messages::inner::{BackupPage, State};
 use quorate_model_etcd::{Error, Read};
 use quorate_proto::ordered::OrderedPiece;
-use quorate_proto::{Answer, BackupStep, Token};
 use quorate_tikv::transport::blocking;
 use tonic::Status;
 
-use crate::errors::{self, refusal};
+use crate::errors::refusal;
 use crate::exchange::{Requests, Responses};
 use crate::node::Permit;
 use crate::session::Session;
+use crate::view::{View, with_view};
 
-/// How often the reading begins, if its view is lost with a change of leader.
-const ATTEMPTS: usize = 3;
 const CHUNK_BYTES: u64 = 256 << 10;
 /// Sorting the keys and writing the file take up to so many times their size, besides what is on disk already.
 const DISK_FACTOR: u64 = 3;
@@ -79,87 +76,35 @@ pub(crate) async fn serve(
 
 /// The file, and its revision.
 async fn build(session: &Session, turn: &Permit) -> Result<(i64, Contents), Status> {
-    for _ in 0..ATTEMPTS {
-        // A task of its own gets the answer even if the client hangs up first, and so can close the view.
-        let opening = tokio::spawn(View::open(session.clone(), Arc::clone(turn)));
-        let view = opening.await.map_err(|_| errors::stopping())??;
-        // A view goes by the name alone, so it could be that of a later key space. This read is refused then.
-        session.read_linearizable::<State>(Read::State(Empty {})).await?;
-        if let Some((revision, writer)) = view.read().await? {
-            let contents = blocking(move || writer.finish(revision)).await;
-            return Ok((revision, contents.map_err(disk_failure)?));
-        }
-    }
-    Err(Status::unavailable("etcdserver: leader changed"))
+    let (revision, writer) = with_view(session, turn, |view| read_all(session, view)).await?;
+    let contents = blocking(move || writer.finish(revision)).await;
+    Ok((revision, contents.map_err(disk_failure)?))
 }
 
-/// An open view. It is closed when this is dropped, also by a cancelled call, because a shard has only a few, and
-/// backups need them too.
-struct View {
-    session: Session,
-    number: i64,
-    /// The tenant's turn lasts until the view is closed.
-    turn: Permit,
-}
-
-impl View {
-    async fn open(session: Session, turn: Permit) -> Result<Self, Status> {
-        let number = match session.call_majority(Call::View(BackupStep::Open)).await? {
-            Done::Answer(Answer::Reply(reply)) => reply.tokens().nth(1),
-            _ => None,
+/// The view's revision, and a writer that has all its leases and keys.
+async fn read_all(session: &Session, view: View) -> Result<(i64, Writer), Status> {
+    // A view goes by the name alone, so it could be that of a later key space. This read is refused then.
+    session.read_linearizable::<State>(Read::State(Empty {})).await?;
+    let directory = session.budget.temporary_directory(0).map_err(disk_failure)?;
+    let (mut writer, mut revision, mut bytes) = (Writer::new(directory), 0, 0);
+    for number in 0.. {
+        let Some(piece) = view.backup_page(number).await? else {
+            break;
         };
-        let Some(Token::Int(number)) = number else {
-            return Err(refusal(Error::Malformed));
+        let page = decode_page(&piece).map_err(refusal)?;
+        (revision, bytes) = (page.revision, bytes + page.encoded_len() as u64);
+        let budget = session.budget.clone();
+        let add = move || {
+            budget.temporary_directory(DISK_FACTOR * bytes)?;
+            page.leases
+                .iter()
+                .try_for_each(|lease| writer.add_lease(lease.id, lease.ttl))?;
+            page.kvs.iter().try_for_each(|pair| writer.add_pair(pair))?;
+            Ok(writer)
         };
-        Ok(Self {
-            session,
-            number,
-            turn,
-        })
+        writer = blocking(add).await.map_err(disk_failure)?;
     }
-
-    /// The revision, and a writer that has all leases and keys. `None` if the view is lost.
-    async fn read(self) -> Result<Option<(i64, Writer)>, Status> {
-        let (session, view) = (&self.session, self.number);
-        let directory = session.budget.temporary_directory(0).map_err(disk_failure)?;
-        let (mut writer, mut revision, mut bytes) = (Writer::new(directory), 0, 0);
-        for page in 0.. {
-            let page = match session
-                .call_majority(Call::View(BackupStep::Page { view, page }))
-                .await?
-            {
-                Done::Answer(Answer::Bulk(piece)) => decode_page(&piece).map_err(refusal)?,
-                Done::Answer(Answer::Ok) => break,
-                _ => return Ok(None),
-            };
-            (revision, bytes) = (page.revision, bytes + page.encoded_len() as u64);
-            let budget = session.budget.clone();
-            let add = move || {
-                budget.temporary_directory(DISK_FACTOR * bytes)?;
-                page.leases
-                    .iter()
-                    .try_for_each(|lease| writer.add_lease(lease.id, lease.ttl))?;
-                page.kvs.iter().try_for_each(|pair| writer.add_pair(pair))?;
-                Ok(writer)
-            };
-            writer = blocking(add).await.map_err(disk_failure)?;
-        }
-        Ok(Some((revision, writer)))
-    }
-}
-
-impl Drop for View {
-    fn drop(&mut self) {
-        let (node, close) = (self.session.as_node(), BackupStep::Close { view: self.number });
-        // Without a runtime the node is stopping. If the call fails, the view ends after a timeout.
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let turn = Arc::clone(&self.turn);
-            runtime.spawn(async move {
-                _ = node.call(Call::View(close)).await;
-                drop(turn);
-            });
-        }
-    }
+    Ok((revision, writer))
 }
 
 fn decode_page(piece: &bytes::Bytes) -> Result<BackupPage, Error> {

@@ -80,6 +80,8 @@ pub(crate) struct Tenant {
     pub(crate) translations: Semaphore,
     /// One snapshot at a time has a view of the shard, and takes space on the disk until it is sent.
     pub(crate) snapshots: Arc<Semaphore>,
+    /// Likewise one range at a time has a view, so that the shard has some left for backups.
+    pub(crate) ranges_in_view: Arc<Semaphore>,
     pub(crate) watches: Arc<Share>,
     pub(crate) connections: Arc<Share>,
     /// The calls that have a place or compete for one. They are at most half of the shared places.
@@ -108,6 +110,7 @@ impl Tenant {
             memory: Arc::default(),
             translations: Semaphore::new(TRANSLATIONS),
             snapshots: Arc::new(Semaphore::new(1)),
+            ranges_in_view: Arc::new(Semaphore::new(1)),
             watches: share(&shared.watches),
             connections: share(&shared.connections),
             admitted_calls: Arc::new(Semaphore::new(shared.calls_max / 2)),
@@ -148,7 +151,7 @@ impl Tenant {
             {
                 self.queue(factor * RANGE_WEIGHT).await
             }
-            Call::View(_) => self.queue(factor * RANGE_WEIGHT).await,
+            Call::View(_) | Call::InView(..) => self.queue(factor * RANGE_WEIGHT).await,
             _ => self.queue(1).await,
         }
     }

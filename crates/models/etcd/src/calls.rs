@@ -230,6 +230,13 @@ impl Read {
     pub fn body_with_id(&self, name: &[u8], id: Option<u64>) -> ForwardBody {
         ForwardBody::Read(Query::Opaque(call(name, self.encode(id))))
     }
+
+    /// The same, but the request reads an open view of the shard.
+    #[must_use]
+    pub fn body_in_view(&self, name: &[u8], id: Option<u64>, view: i64) -> ForwardBody {
+        let call = call(name, self.encode(id));
+        ForwardBody::Read(Query::InView { view, call })
+    }
 }
 
 /// The answer that [`decode_answer`] reads as this message.

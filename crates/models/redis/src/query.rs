@@ -117,7 +117,9 @@ pub fn query_counting(
             Ok(Read::Answer(Answer::Nil))
         }
         // These belong to the ordered data model.
-        Query::Ordered(_) | Query::Opaque(_) | Query::RawBackup { .. } => Ok(Read::Answer(Answer::Nil)),
+        Query::Ordered(_) | Query::Opaque(_) | Query::RawBackup { .. } | Query::InView { .. } => {
+            Ok(Read::Answer(Answer::Nil))
+        }
         // The leader answers these from what it keeps in memory.
         Query::Wait(_)
         | Query::LockSlots(_)

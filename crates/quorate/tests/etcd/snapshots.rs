@@ -5,9 +5,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Etcd, bound, command, expect, number, revision, start};
+use super::{Etcd, bound, command, expect, number, revision, start, start_with};
+use crate::support::control::{ctl, done};
+use crate::support::until;
 
 /// What `etcdctl snapshot save` would store.
 fn save(client: &Etcd) -> Vec<u8> {
@@ -146,4 +148,31 @@ fn cancelled_snapshots_leave_views_for_a_backup() {
     }
     assert!(save(&etcd[0]).len() > 512);
     expect(&cluster, "backup all", 0, "");
+}
+
+#[test]
+fn snapshots_are_whole_while_the_shard_leaves_its_leader() {
+    let (cluster, [etcd, ..]) = start_with::<4>(&["--schedule", "off"]);
+    for nth in 0..12 {
+        etcd.put(&format!("/{nth}"), &"v".repeat(500_000), 0);
+    }
+    let rows = |words| serde_json::from_str::<Vec<Value>>(&ctl(&cluster, 0, words).1).unwrap();
+    until("the key space is listed", || !rows("etcd list --json").is_empty());
+    let shard = rows("etcd list --json")[0]["shard"].clone();
+    let shards = rows("shards --json");
+    let row = shards.iter().find(|row| row["shard"] == shard).unwrap();
+    let stores: Vec<u64> = serde_json::from_value(row["stores"].clone()).unwrap();
+    let to = (1..=4).find(|store| !stores.contains(store)).unwrap();
+    let before = save(&etcd);
+    std::thread::scope(|scope| {
+        let words = format!("replica move {shard} {} {to}", row["leader"]);
+        let cluster = &cluster;
+        let moving = scope.spawn(move || done(cluster, 0, &words));
+        loop {
+            assert!(save(&etcd) == before, "the file differs");
+            if moving.is_finished() {
+                break;
+            }
+        }
+    });
 }

@@ -31,6 +31,7 @@ pub fn address_of_query(query: &Query) -> Option<Address> {
             Query::LockSlots(lock) => Some(lock.at.clone()),
             Query::Release(release) => Some(release.at.clone()),
             Query::RawBackup { start, .. } | Query::ConfirmMerge(start) => Some(start.clone()),
+            Query::InView { call, .. } => Some(call.at.clone()),
             query => query.call().map(Call::address),
         })
 }
@@ -173,6 +174,7 @@ pub fn keys_of_query(query: &Query) -> &[Bytes] {
         | Query::Ordered(_)
         | Query::Opaque(_)
         | Query::RawBackup { .. }
+        | Query::InView { .. }
         | Query::Archive(_)
         | Query::Control(_)
         | Query::Timestamps { .. }

@@ -45,7 +45,8 @@ pub enum Feature {
     PackedElements,
     /// Search indexes: their rows, the steps that fill them, their queries, and ACL rules that name their commands.
     Search,
-    /// Automatic compaction of etcd's key spaces, etcd's roles, and imports of a prefix.
+    /// Automatic compaction of etcd's key spaces, reads of a view that compaction cannot disturb, etcd's roles, and imports
+    /// of a prefix.
     EtcdAdministration,
 }
 

@@ -87,6 +87,14 @@ wire! {
             /// What is asked.
             step: BackupStep,
         } = 49,
+        /// As [`Query::Opaque`], but reads a view that [`Query::RawBackup`] has opened, in place of the current state.
+        /// Answers Nil if the leader does not have that view.
+        InView {
+            /// The view.
+            view: i64,
+            /// The read.
+            call: Box<crate::OpaqueCall>,
+        } = 51,
         /// Runs read-only Redis commands on keys of database 0. Answers with their replies.
         Run(Run) = 8,
         /// Like [`Query::Run`], for one of the databases 1 to 15.

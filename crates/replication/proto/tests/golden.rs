@@ -554,6 +554,23 @@ fn opaque_calls() {
 }
 
 #[test]
+fn reads_in_views() {
+    let call = Box::new(OpaqueCall {
+        at: quorate_request::Address::from_key(quorate_request::KeySpace::Etcd, b"name"),
+        kind: 33,
+        frees_space: false,
+        is_urgent: false,
+        data: "arguments".into(),
+    });
+    let request = Gen::new(55).request(ForwardBody::Read(Query::InView { view: -7, call }));
+    check(
+        "reads_in_views.hex",
+        &peer_cases([("read".into(), request)].into_iter()),
+        decode_peer,
+    );
+}
+
+#[test]
 fn confirmed_merges() {
     use quorate_request::{Address, KeySpace};
     let borders = [

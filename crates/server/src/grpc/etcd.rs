@@ -105,6 +105,7 @@ impl Node for ThisNode {
             term,
             commit,
             applied,
+            cluster_version: status.map_or(0, |status| status.cluster_version),
         }
     }
 

@@ -107,7 +107,7 @@ fn open_base(models: Models, context: &Context<'_>) -> Answer {
     });
     let mut views = context.services.backup_views.lock();
     match views.add(
-        context.engine,
+        context.rows(),
         first,
         moment,
         Opener::Client,

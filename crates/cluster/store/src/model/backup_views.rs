@@ -1,4 +1,5 @@
-//! The snapshots (*views*) of shards that backups and archivers read, one page per request (B1).
+//! The snapshots (*views*) of shards that backups and archivers read, one page per request (B1). A model's own reads may
+//! use a view too, if several of them must see the same state.
 //!
 //! A view is opened like any other read, so it is linearizable. After that it needs no replica: it stays readable if
 //! the shard splits, changes its leader or leaves this store.
@@ -9,11 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_model_common::Space;
 use quorate_model_common::counts::KeyCounts;
 use quorate_proto::{Answer, BackupStep, CommandError, Moment, ReplyWriter, UnsplittableSet, encode_moment};
 use quorate_request::Span;
 use quorate_storage::StoreId;
-use quorate_storage::engine::{Engine, EngineError, Snapshot, View};
+use quorate_storage::engine::{EngineError, Snapshot, View};
 
 use super::reading::{Found, Reading};
 use super::verdicts::Served;
@@ -35,6 +37,8 @@ pub(crate) struct BackupViews {
 
 struct Opened {
     snapshot: Snapshot,
+    /// The number in the prefix of the shard's rows in that snapshot. The replica may have another by now.
+    space: Space,
     /// What it shows: the shard, its range and its applied index.
     moment: Moment,
     /// Only background jobs take this lock.
@@ -101,7 +105,7 @@ impl BackupViews {
     /// Opens a view of a shard whose applied state `moment` describes. Returns its number.
     pub(crate) fn add(
         &mut self,
-        engine: &dyn Engine,
+        (snapshot, space): (Snapshot, Space),
         first: PageStart,
         moment: Moment,
         by: Opener,
@@ -120,7 +124,8 @@ impl BackupViews {
         let number = self.next;
         self.next = number.wrapping_add(1);
         let opened = Opened {
-            snapshot: engine.snapshot(),
+            snapshot,
+            space,
             moment,
             pages: Shared::new(Pages {
                 read: 0,
@@ -138,7 +143,7 @@ impl BackupViews {
     /// to shards of their own.
     pub(crate) fn open(
         &mut self,
-        engine: &dyn Engine,
+        rows: (Snapshot, Space),
         first: PageStart,
         (moment, given_away): (Moment, UnsplittableSet),
         by: Opener,
@@ -146,7 +151,7 @@ impl BackupViews {
     ) -> Answer {
         let (mut reply, mut bytes) = (ReplyWriter::default(), Vec::new());
         encode_moment(&mut bytes, &moment);
-        let number = match self.add(engine, first, moment, by, now_us) {
+        let number = match self.add(rows, first, moment, by, now_us) {
             Ok(number) => number,
             Err(error) => return Answer::Error(error),
         };
@@ -168,8 +173,7 @@ impl BackupViews {
         else {
             return None;
         };
-        let opened = self.open.get_mut(&view)?;
-        (opened.asked_us, opened.is_unclaimed) = (now_us, false);
+        let opened = self.touch(view, now_us)?;
         match step {
             BackupStep::Page { page, .. } => {
                 let (pages, span) = (opened.pages.clone(), opened.moment.span.clone());
@@ -183,6 +187,23 @@ impl BackupViews {
             BackupStep::Open | BackupStep::Keep { .. } => {}
         }
         Some(Served::answer(Answer::Ok))
+    }
+
+    /// A view's snapshot, with the prefix and the span that its shard has in it; `None` unless the view is here.
+    pub(crate) fn rows(&mut self, view: i64, now_us: u64) -> Option<(Snapshot, Space, Span)> {
+        let opened = self.touch(view, now_us)?;
+        Some((
+            Arc::clone(&opened.snapshot),
+            opened.space,
+            opened.moment.span.clone(),
+        ))
+    }
+
+    /// Finds a view, and keeps it from being closed as idle or unclaimed.
+    fn touch(&mut self, view: i64, now_us: u64) -> Option<&Opened> {
+        let opened = self.open.get_mut(&view)?;
+        (opened.asked_us, opened.is_unclaimed) = (now_us, false);
+        Some(opened)
     }
 
     /// Closes the views that have been idle for too long.

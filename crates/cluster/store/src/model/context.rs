@@ -8,10 +8,11 @@
 use std::any::Any;
 
 use quorate_member::Member;
+use quorate_model_common::Space;
 use quorate_proto::{Answer, BackupStep, Moment, SessionTotals};
 use quorate_raft::{Index, Role};
 use quorate_request::Address;
-use quorate_storage::engine::Engine;
+use quorate_storage::engine::{Engine, Snapshot};
 
 use super::backup_views::{Opener, PageStart};
 use super::services::Services;
@@ -101,6 +102,11 @@ impl Context<'_> {
         served.unwrap_or(Served::answer(Answer::Nil))
     }
 
+    /// The snapshot for a view that is opened now, and the prefix of the shard's rows in it.
+    pub(super) fn rows(&self) -> (Snapshot, Space) {
+        (self.engine.snapshot(), self.shard.descriptor.space)
+    }
+
     /// What a view shows that is opened now.
     pub(super) fn moment(&self, start: &Address, first: &PageStart) -> Moment {
         // B1: the span is that of the state in the view, whatever the client knows of splits.
@@ -120,6 +126,6 @@ impl Context<'_> {
         self.services
             .backup_views
             .lock()
-            .open(self.engine, first, shown, by, self.times.mono_us)
+            .open(self.rows(), first, shown, by, self.times.mono_us)
     }
 }

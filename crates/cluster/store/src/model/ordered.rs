@@ -10,7 +10,7 @@ use quorate_model_common::layout::{
     ANSWER, HEADER_BYTES, ORDERED, SESSION, answer_range, is_session_body, prefix_of, session_range,
 };
 use quorate_model_common::{Budgeted, Exported, Space, Spaces, Txn, panics};
-use quorate_proto::{Answer, Command, Op, Outcome, Query};
+use quorate_proto::{Answer, Call, Command, Op, OpaqueCall, Outcome, Query};
 use quorate_raft::Term;
 use quorate_request::{Address, Span};
 use quorate_storage::engine::{EngineError, View};
@@ -182,6 +182,8 @@ impl ShardModel for OrderedShard {
                 model.backup_page(view, ShardData { space, span }, cursor)
             });
             return Ok(context.serve_backup(start, *step, first));
+        } else if let Query::InView { view, call } = &pending.query {
+            return Ok(read_in_view(model, context, *view, OpaqueCall::clone(call)));
         }
         match read(model, view, (of, applied), &pending.query) {
             Err(error) if error.is_would_block() => {
@@ -280,6 +282,24 @@ fn read(
         ReadAnswer::Now(answer) => Found::Answer(answer, KeyCounts::default()),
         ReadAnswer::AtNextChange(answer) => Found::Unchanged(answer, applied.index),
     })
+}
+
+/// Serves a read from a view that a client keeps open. A long poll gets its answer at once, since a view never changes.
+fn read_in_view(model: &'static dyn DataModel, context: &Context<'_>, view: i64, call: OpaqueCall) -> Served {
+    let rows = context
+        .services
+        .backup_views
+        .lock()
+        .rows(view, context.times.mono_us);
+    let Some((snapshot, space, span)) = rows else {
+        return Served::answer(Answer::Nil);
+    };
+    let reading = Reading::of(snapshot, move |view| {
+        let (ReadAnswer::Now(answer) | ReadAnswer::AtNextChange(answer)) =
+            model.read(view, ShardData { space, span: &span }, Call::Opaque(&call))?;
+        Ok(Found::Answer(answer, KeyCounts::default()))
+    });
+    Served::Job(reading, JobKind::Medium)
 }
 
 fn session_ranges(space: Space) -> KeyRanges {
