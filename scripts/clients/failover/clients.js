@@ -17,9 +17,12 @@ function connect() {
     return new Redis({ name, sentinels, db: 1, failoverDetector: true, ...locks }).on("error", report);
   }
   const locks = { password, socket: { tls: true, ...tls } };
-  const options = { name, sentinelRootNodes: sentinels, sentinelClientOptions: locks, nodeClientOptions: { database: 1, ...locks } };
+  // Each scan tries the Sentinels in the order of this list, and commands wait for it. So it must give up on one that hangs
+  // before the next scan is due, or they wait for ever.
+  const sentinelClientOptions = { ...locks, socket: { ...locks.socket, connectTimeout: 500 } };
+  const options = { name, sentinelRootNodes: sentinels, sentinelClientOptions, nodeClientOptions: { database: 1, ...locks } };
   // Without scans, node-redis relies on the messages of one Sentinel, which may hang together with the master.
-  return require("redis").createSentinel({ ...options, scanInterval: 1000 }).on("error", report).connect();
+  return require("redis").createSentinel({ ...options, scanInterval: 2000 }).on("error", report).connect();
 }
 
 async function main() {
