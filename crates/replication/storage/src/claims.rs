@@ -79,12 +79,12 @@ pub fn held(bytes: u64) -> u64 {
     })
 }
 
-/// Reports that the job keeps `bytes` until it ends, such as the answer to one of several writes. They were [held](held) so far.
+/// Reports that the job keeps `bytes` until it ends, such as the answer to one of several writes. They were [held] so far.
 pub fn retain(bytes: u64) {
     CLAIM.with_borrow_mut(|claim| claim.as_mut().map(|claim| claim.retained += bytes));
 }
 
-/// Reports that the job is about to allocate a block of this size, which it will then report as [held](held) or drop.
+/// Reports that the job is about to allocate a block of this size, which it will then report as [held] or drop.
 pub fn block(bytes: u64) {
     CLAIM.with_borrow_mut(|claim| claim.as_mut().map(|claim| claim.cover(claim.held + bytes)));
 }

@@ -17,7 +17,7 @@ use crate::pending::waiting::Waiting;
 /// After each request and each event, the store calls [`Leader::poll`] until that has nothing.
 pub trait Leader: Send {
     /// Sees each request of the shard after it was admitted, and before it is proposed or confirmed. Returns it to let it
-    /// go on now, or keeps it. A request that [is in order](Request::is_in_order) must not pass any that were kept.
+    /// go on now, or keeps it. A request that [is in order](LeaderRequest::is_in_order) must not pass any that were kept.
     fn intercept(&mut self, shard: &mut LeaderState<'_>, request: LeaderRequest) -> Option<LeaderRequest>;
 
     /// Gives up the kept requests that `which` selects. The store tells their clients that they were not applied: their
