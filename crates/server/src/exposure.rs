@@ -149,8 +149,9 @@ pub(crate) fn warnings(config: &ServerConfig, is_open: bool, left_s: Option<u64>
         .iter()
         .any(|port| KeySpace::TIKV.contains(&port.space));
     if serves_tikv && !is_open && !needs_certificate {
-        warnings
-            .push("gRPC serves nobody: its clients log in by certificate; set --tls-client-ca".to_owned());
+        warnings.push(
+            "TiKV's API serves nobody: its clients log in by certificate; set --tls-client-ca".to_owned(),
+        );
     }
     if security.authenticates_peers() && config.plain_peers {
         warnings.push(

@@ -37,6 +37,17 @@ fn a_key_space_is_reported_before_and_while_it_is_full() {
             health["key-space-rows"][0]["condition"] == condition && health["headline"] == headline
         });
         expect(&cluster, "ctl status", 0, headline);
+        if condition == "nearly full" {
+            for (retention, effect) in [
+                ("1h", "history may end earlier"),
+                ("forever", "puts are refused at"),
+            ] {
+                expect(&cluster, &format!("ctl etcd retention alpha {retention}"), 0, "");
+                until(effect, || {
+                    http(node, "GET", "/v1/health", "").1.to_string().contains(effect)
+                });
+            }
+        }
     }
     let (_, health) = http(node, "GET", "/v1/health?rows", "");
     let row = &health["key-space-rows"][0];

@@ -15,7 +15,7 @@ use super::rows::{Fields as _, Row, etcd_name, etcd_row};
 use super::verdict::Level;
 
 pub(super) const FULL: &str = "full";
-pub(super) const NEARLY_FULL: &str = "nearly full";
+const NEARLY_FULL: &str = "nearly full";
 /// The part of its quota from which a key space is nearly full.
 const NEARLY_FULL_PERCENT: u128 = 80;
 
@@ -28,6 +28,15 @@ fn condition(state: &Row) -> &str {
         "serving" => "well",
         other => other,
     }
+}
+
+pub(super) fn advice(remedy: &str) -> String {
+    format!("see `quorate ctl etcd usage NAME`, and {remedy} or raise the quota")
+}
+
+fn sentence(names: Vec<&str>, condition: &str, rest: &str) -> Option<String> {
+    let verb = if names.len() == 1 { "is" } else { "are" };
+    (!names.is_empty()).then(|| format!("etcd's {} {verb} {condition}{rest}", listed("key space", names)))
 }
 
 impl ClusterHealth {
@@ -50,9 +59,27 @@ impl ClusterHealth {
 
     /// A sentence about the key spaces in one condition, if there are any.
     pub(super) fn about_key_spaces(&self, condition: &str, rest: &str) -> Option<String> {
-        let names = self.key_spaces_that_are(condition);
-        let verb = if names.len() == 1 { "is" } else { "are" };
-        (!names.is_empty()).then(|| format!("etcd's {} {verb} {condition}{rest}", listed("key space", names)))
+        sentence(self.key_spaces_that_are(condition), condition, rest)
+    }
+
+    /// Sentences about the nearly full key spaces. Only those without a retention are about to refuse puts.
+    pub(super) fn about_nearly_full(&self) -> [Option<String>; 2] {
+        let names = self.key_spaces_that_are(NEARLY_FULL).into_iter();
+        let (forever, retaining) =
+            names.partition(|name| self.key_spaces[*name].text("retention") == "forever");
+        [
+            (
+                forever,
+                "; puts are refused at the quota",
+                "compact, choose a retention",
+            ),
+            (
+                retaining,
+                "; history may end earlier than the retention says",
+                "shorten the retention, delete keys",
+            ),
+        ]
+        .map(|(names, effect, remedy)| sentence(names, NEARLY_FULL, &format!("{effect}; {}", advice(remedy))))
     }
 
     /// The key spaces, each with its `condition` and `level`, its users, and the load of its clients on all nodes.

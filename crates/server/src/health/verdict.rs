@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::cluster::ClusterHealth;
 use super::disks;
-use super::key_spaces::{FULL, NEARLY_FULL};
+use super::key_spaces::{FULL, advice};
 use super::phrases::{counted, named, subject};
 use super::replicas::has_leader;
 use super::rows::unknown_slots;
@@ -216,18 +216,15 @@ impl ClusterHealth {
 
     fn add_warnings(&self, verdict: &mut HealthVerdict) {
         use Level::Warning;
-        let advice =
-            "see `quorate ctl etcd usage NAME`, and compact, choose a shorter retention or raise the quota";
+        let advice = advice("compact, delete keys");
         verdict.add(
             Warning,
             "etcd",
             self.about_key_spaces(FULL, &format!(", so puts are refused; {advice}")),
         );
-        verdict.add(
-            Warning,
-            QUOTA,
-            self.about_key_spaces(NEARLY_FULL, &format!("; {advice}")),
-        );
+        for sentence in self.about_nearly_full() {
+            verdict.add(Warning, QUOTA, sentence);
+        }
         for state in ["importing", "restoring"] {
             let effect = ", so clients are refused until that has ended";
             verdict.add(Warning, "etcd", self.about_key_spaces(state, effect));
