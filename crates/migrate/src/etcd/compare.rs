@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_model_etcd::messages::etcd::{KeyValue, RangeResponse};
+use quorate_model_etcd::messages::inner::State;
 use serde::Serialize;
 
 use super::source::{Source, Stop, retry};
@@ -78,8 +79,13 @@ impl Sides<'_> {
                 }
             }
         }
+        // A restore, also from a snapshot file, makes the revision jump ahead on purpose, and compacts up to there.
+        let State {
+            restore, compacted, ..
+        } = target.state;
+        let has_only_jumped = restore > 0 && compacted == revisions[0] && compacted > revisions[1];
         // With a prefix, the etcd also counts the changes of all other keys.
-        if revisions[0] != revisions[1] && self.prefixes.is_all() {
+        if revisions[0] != revisions[1] && self.prefixes.is_all() && !has_only_jumped {
             tell(Difference::Revision(revisions));
         }
         Ok(Compared {

@@ -49,7 +49,11 @@ impl Sides<'_> {
     /// # Errors
     /// If it is not a whole snapshot of etcd.
     pub fn preview_file(&self, path: &Path) -> Result<Preview, Failure> {
-        let (snapshot, mut preview) = self.read_file(path)?;
+        let (mut snapshot, mut preview) = self.read_file(path)?;
+        let leases = self
+            .leases(&mut snapshot, &mut preview)
+            .map_err(unreadable(path))?;
+        preview.leases = leases.iter().map(|lease| lease.id).collect();
         preview.logins = self.plan_users(&snapshot.auth);
         Ok(preview)
     }

@@ -24,7 +24,7 @@ pub struct Preview {
     pub keys: u64,
     /// The size of the keys and their values.
     pub bytes: u64,
-    /// The ids of their leases.
+    /// The ids of their leases. Without a prefix, the leases that have no key are imported too.
     pub leases: BTreeSet<i64>,
     /// The sizes by the next part of their paths.
     pub prefixes: Usage,
@@ -91,6 +91,8 @@ impl Sides<'_> {
                 .into_iter()
                 .for_each(|pair| preview.add(pair, &self.prefixes));
         }
+        let leases = retry(&mut source, |source| source.leases(&preview.leases))?;
+        preview.leases.extend(leases.iter().map(|lease| lease.id));
         preview.logins = self.plan_users(&retry(&mut source, |source| source.auth())?);
         Ok(preview)
     }

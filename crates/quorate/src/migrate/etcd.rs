@@ -218,7 +218,7 @@ fn login_lines(logins: &Logins) -> Vec<String> {
         (
             "passwords cannot be copied",
             &logins.need_passwords,
-            "; each of these logs in by a certificate in its name, or after ACL SETUSER NAME >PASSWORD",
+            "; each of these logs in by a certificate in its name, or after ACL SETUSER NAME '>PASSWORD'",
         ),
     ];
     let lists = lists.into_iter().filter(|(_, names, _)| !names.is_empty());

@@ -35,6 +35,7 @@ fn a_snapshot_has_the_callers_key_space_and_its_import_cancels_old_watches() {
     let [alpha, copy] = ["alpha", "copy"].map(|name| bound(&cluster, &port, name));
     port.put("/secret", "of another tenant", 0);
     alpha.call("lease/grant", json!({ "ID": 7, "TTL": 600 }));
+    alpha.call("lease/grant", json!({ "ID": 8, "TTL": 600 }));
     for nth in 0..30 {
         let value = "v".repeat(if nth < 25 { nth } else { 1_000_000 });
         alpha.put(
@@ -46,13 +47,21 @@ fn a_snapshot_has_the_callers_key_space_and_its_import_cancels_old_watches() {
     let (file, saved) = (save(&alpha), alpha.all());
     assert!(!file.windows(7).any(|bytes| bytes == b"/secret"));
     std::fs::write(cluster.dir.path().join("alpha.db"), &file).unwrap();
+    expect(&cluster, "ctl etcd create same", 0, "");
+    expect(&cluster, "import alpha.db --etcd-key-space same", 0, "");
+    let compare = format!(
+        "compare etcd://alpha:pw@127.0.0.1:{} --etcd-key-space same",
+        port.0
+    );
+    expect(&cluster, &compare, 0, " 0 different");
     let seen = revision(&alpha.put("/later", "", 0));
+    expect(&cluster, &compare, 1, "only in etcd");
 
     expect(
         &cluster,
         "import alpha.db --dry-run",
         0,
-        "would import 20 keys with 1 leases at revision 31",
+        "would import 20 keys with 2 leases at revision 31",
     );
     expect(
         &cluster,
@@ -100,7 +109,7 @@ fn a_snapshot_has_the_callers_key_space_and_its_import_cancels_old_watches() {
         &cluster,
         "import alpha.db --etcd-key-space alpha --existing replace",
         0,
-        "imported 20 keys and 1 leases",
+        "imported 20 keys and 2 leases",
     );
     let restored = alpha.all();
     assert_eq!(restored["kvs"], saved["kvs"]);
