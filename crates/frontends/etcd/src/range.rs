@@ -31,6 +31,8 @@ const PART: u32 = 1;
 /// The most remembered counts of a key space, and the most bytes of the keys of one.
 const COUNTS_MAX: usize = 256;
 const COUNT_KEY_BYTES_MAX: usize = 2 << 10;
+/// How often a read begins anew in a cluster whose version cannot read views yet.
+const RESTARTS_MAX: u32 = 3;
 
 struct Pages<'a> {
     session: &'a Session,
@@ -215,9 +217,14 @@ where
 {
     check_range(&request).map_err(refusal)?;
     let read = |view| consume(Pages::new(session, view, request.clone()));
+    let mut restarts_left = RESTARTS_MAX;
     loop {
         match read(None).await {
-            Err(status) if errors::is(&status, Error::Compacted) && request.revision <= 0 => {}
+            Err(status)
+                if errors::is(&status, Error::Compacted) && request.revision <= 0 && restarts_left > 0 =>
+            {
+                restarts_left -= 1;
+            }
             result => return result,
         }
         // Until an upgrade is finished, only clients compact, so a plain retry will do.
