@@ -62,11 +62,12 @@ impl ClusterHealth {
         sentence(self.key_spaces_that_are(condition), condition, rest)
     }
 
-    /// Sentences about the nearly full key spaces. Only those without a retention are about to refuse puts.
+    /// Sentences about the nearly full key spaces. One with a retention gives up its history before it refuses puts.
     pub(super) fn about_nearly_full(&self) -> [Option<String>; 2] {
         let names = self.key_spaces_that_are(NEARLY_FULL).into_iter();
+        // A node of the previous release names no retention.
         let (forever, retaining) =
-            names.partition(|name| self.key_spaces[*name].text("retention") == "forever");
+            names.partition(|name| matches!(self.key_spaces[*name].text("retention"), "forever" | ""));
         [
             (
                 forever,
@@ -75,7 +76,7 @@ impl ClusterHealth {
             ),
             (
                 retaining,
-                "; history may end earlier than the retention says",
+                "; history may end earlier than the retention says, and puts are refused if live keys alone reach the quota",
                 "shorten the retention, delete keys",
             ),
         ]
