@@ -6,7 +6,7 @@
 //! and write the log. `driver` carries out their I/O.
 //!
 //! Apart from polling, the thread normally blocks only on the log write, which moves to another thread when syncs are
-//! slow. Each submodule adds the reactor's methods for one subject.
+//! slow. Each submodule adds the reactor's methods for one subject. [The crate's page](crate) follows a `SET` from here to its reply.
 //!
 //! Codes such as L1 name rules in `docs/internals/rules.md`.
 

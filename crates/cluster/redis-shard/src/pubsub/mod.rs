@@ -16,6 +16,10 @@
 //! A worker with subscribers also sends *probes* to the other stores. Their answers (*echoes*) show that its subscriptions
 //! are known there, and how far each shard has published.
 //!
+//! A store that sends no receipt in time is *overdue*, and writes stop waiting for it. The leader first publishes that fact
+//! through the log, so that the store learns of it whoever leads next. An echo may carry a *lease*: the leader's promise to
+//! keep waiting for the prober's receipts for one election timeout. The prober trusts the order of messages only under a lease.
+//!
 //! The same channel carries the invalidations for client-side caching (CLIENT TRACKING).
 //!
 //! | file | contents |
@@ -251,7 +255,7 @@ impl PubSub {
         Ok(())
     }
 
-    /// Notes a message of a store that is ignored, because it has no users (U3).
+    /// Notes a message of a store that is ignored, because it lacks the cluster's ACL users (U3).
     pub(crate) fn ignore(&mut self, from: StoreId, message: &PubSubMessage) {
         self.ignored.keep(&self.audience, from, message);
     }
@@ -349,6 +353,7 @@ impl PubSub {
         if role == SenderRole::Leader || role == SenderRole::FormerLeader && self.keeps_order() {
             self.spread(io, now_us, &mut link, role);
         }
+        // This leader's own entry about an overdue store is committed, so answers need no longer wait for that store (E10).
         if let [Publication::Overdue(store)] = link.published.publications[..]
             && role == SenderRole::Leader
             && link.published.term == link.sent_in
@@ -542,7 +547,8 @@ impl PubSub {
         let (now_us, timeout_us) = (local.now_us, io.election_timeout_us());
         self.listening.tick(io, local);
         self.directions.tick(io);
-        // Subscribers of a disconnected store are remembered for twice the time that that store counts on.
+        // A disconnected store assumes that its subscribers stay known here for `REMEMBERED_TIMEOUTS`. They are kept
+        // twice as long, to be safe.
         let kept_us = 2 * REMEMBERED_TIMEOUTS * timeout_us;
         self.absent
             .retain_mut(|(since_us, _)| *since_us.get_or_insert(now_us) + kept_us > now_us);

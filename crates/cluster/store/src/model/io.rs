@@ -85,7 +85,7 @@ pub trait Io: Searcher {
     /// Renews the deadline of a request whose wait last made progress at `progress_us`, and tells the request's node (O5).
     fn renew(&mut self, waiter: &Waiter, deadline: &mut Deadline, progress_us: u64, now_us: u64);
 
-    /// Hands work to the driver.
+    /// Has the program around the store (the server or the simulator) run a Lua script, off the event loop.
     fn begin_script(&mut self, task: Task);
 
     /// Writes a row that belongs to no shard. It will be durable soon.

@@ -25,7 +25,8 @@ use crate::shards::Shards;
 
 impl Requests {
     /// Handles the outcome of a request that a local replica had accepted. Only `Waiter::Session` has kept its request, and
-    /// so can be retried. `Waiter::BlindWrites` stands for several plain SETs that were packed into one operation.
+    /// so can be retried from here; `Store::end` retries the others from their log entry. `Waiter::BlindWrites`
+    /// stands for several plain SETs that were packed into one operation.
     pub(crate) fn ended(&mut self, host: &mut Host, waiter: Waiter, outcome: Outcome) {
         let own = host.id();
         let (ticket, refusal) = match (waiter, outcome) {
