@@ -31,7 +31,7 @@ const STORE_LAYERS: &str = "time api error shared opaque options records pending
 /// The folders and files of the Redis model. Each imports only those before it.
 const REDIS_LAYERS: &str = "text error layout routing keys collections json bloom encodings key_stats gc documents ops commands \
                             apply preload query waits sizes request scripts sessions dedicated watches changed_keys cross_shard \
-                            backup snapshot";
+                            limit_errors backup snapshot";
 
 /// Structs whose fields are counted, with their crates.
 const STRUCTS: &[(&str, &str)] = &[
