@@ -269,6 +269,7 @@ pub(crate) async fn stream(
 
 /// The CRC-32C of all keys at a revision, with their values, revisions, versions and leases; and the header of the first
 /// page. The pages come from the node's own replica if it has one, so the hashes of several nodes compare their replicas.
+/// Only if a compaction overtakes a hash of the newest revision do they come from the leader's view.
 pub(crate) async fn hash(session: &Session, revision: i64) -> Result<(u32, Option<ResponseHeader>), Status> {
     let [key, range_end] = Keys::with_prefix(b"").map(Into::into);
     let request = RangeRequest {
